@@ -25,7 +25,7 @@ GIVE_UP_S: Final = 75.0
 RETURN_S: Final = 180.0
 THAW_S: Final = 10.0
 _PROXY_HAS_ACTED_S: Final = 25.0
-_ENDED: Final = "is lost: ending"
+_ENDED: Final = "is lost: closing"
 """What a proxy logs when it ends connections."""
 
 

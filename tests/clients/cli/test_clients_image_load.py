@@ -28,4 +28,4 @@ def test_every_node_answers(hollow, tmp_path: Path) -> None:
     archive.write_bytes(archive.read_bytes()[:100])
     assert "cannot unpack" in str(load().exception)
     archive.write_text("FROM scratch")
-    assert "is no image archive" in str(load().exception)
+    assert "is not an image archive" in str(load().exception)

@@ -230,7 +230,7 @@ def test_a_new_service_does_not_move_the_database(deploy, stack, hollow, namespa
     deploy(DATABASE, "-d")
     before = volumes(hollow, namespace)
     for flags in ([], ["--dry-run"], ["--change-storage=backup"]):
-        with pytest.raises(ConfigError, match=r"service db: /db is the claim data-db-\w+, and"):
+        with pytest.raises(ConfigError, match=r"service db: /db is the PVC data-db-\w+, and"):
             deploy(DATABASE + BACKUP, "-d", *flags)
     assert volumes(hollow, namespace) == before
     assert len(items(hollow, namespace, "persistentvolumeclaims")) == 1
@@ -239,7 +239,7 @@ def test_a_new_service_does_not_move_the_database(deploy, stack, hollow, namespa
     assert volumes(hollow, namespace) == {"db": before["db"], "backup": before["db"]}
 
     stack("rm", "--kubeconfig", hollow.kubeconfig, namespace)
-    with pytest.raises(ConfigError, match=r"service db: /db would be in the new claim"):
+    with pytest.raises(ConfigError, match=r"service db: /db would be in the new PVC"):
         deploy(DATABASE + BACKUP, "-d")
     deploy(DATABASE + BACKUP, "-d", "--change-storage=db")
     assert volumes(hollow, namespace)["db"] != before["db"]
@@ -250,7 +250,7 @@ def test_a_read_only_mount_of_an_empty_claim_is_refused(deploy, stack, hollow, n
     text += "volumes: {shows: }"
     with pytest.raises(ConfigError, match="/media would stay empty"):
         stack("convert", "s", files={"compose.yaml": text, "a.conf": "a"})
-    with pytest.raises(ConfigError, match=r"(?s)--node-path /mnt/media.*the claim shows, and set"):
+    with pytest.raises(ConfigError, match=r"(?s)--node-path /mnt/media.*the PVC shows, and set"):
         deploy(text, "-d")
     assert volumes(hollow, namespace) == {}
 

@@ -39,7 +39,7 @@ def test_files_go_in_move_with_their_pod_and_come_out_the_same(volume, tmp_path)
     said = volume("move", "data", "--to", "node-2", "--yes")
     pod = volume.running("app")
     assert pod["spec"]["nodeName"] == "node-2"
-    assert f"its old directory stays: {old} on node-1\npod {pod['metadata']['name']} is" in said
+    assert f"its old directory is kept: {old} on node-1\npod {pod['metadata']['name']} is" in said
     assert volume.kubectl.json("pvc", "data")["metadata"]["uid"] == uid
     assert re.search(r"\ndata +node-2 +1\.\d MiB +app-\S+ +none +- +- +-\n", volume("list"))
 
@@ -77,7 +77,7 @@ def test_what_a_move_refuses_stops_no_pod(volume, tmp_path):
     volume.deploy("selected", "c", nodeSelector={"kubernetes.io/hostname": "node-1"})
     volume.deploy("named", "d", nodeName="node-1")
     pods = {name: volume.running(name)["metadata"]["uid"] for name in ("both", "selected", "named")}
-    for claims, told in {"a": "uses claim b", "c": "nodeSelector", "d": "sets nodeName"}.items():
+    for claims, told in {"a": "uses PVC b", "c": "nodeSelector", "d": "sets nodeName"}.items():
         assert told in volume("move", claims, "--to", "node-2", "--yes", code=2)
     assert "add --yes" in volume("move", "a", "b", "--to", "node-2", code=2)
     assert "is on node-1 already" in volume("move", "a", "--to", "node-1")
@@ -149,7 +149,7 @@ def test_a_user_of_one_namespace_imports_and_exports(volume, tmp_path):
 
     write(tmp_path / "new", {"only": "new"})
     said = volume("import", "data", tmp_path / "new", "--replace", *editor)
-    assert Path(re.search(r"former files stay: (\S+)", said)[1], "tool").exists()
+    assert Path(re.search(r"previous files are kept: (\S+)", said)[1], "tool").exists()
     second = volume.running("app")["metadata"]["uid"]
     volume("export", "data", out, "--stop", *editor)
     assert {path.name for path in out.iterdir()} - {"count"} == {"only"}

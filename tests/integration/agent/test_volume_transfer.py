@@ -114,7 +114,7 @@ def test_a_missing_directory_is_not_moved_as_an_empty_one(play, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("fault", "told"), [("byte", "the copy differs"), ("end", "ended early"), ("cut", "broke off")]
+    ("fault", "told"), [("byte", "the copy differs"), ("end", "ended early"), ("cut", "was lost")]
 )
 def test_a_damaged_copy_is_not_kept(play, tmp_path, fault, told):
     async def send(client: Tunnel) -> None:

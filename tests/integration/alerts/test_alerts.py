@@ -162,5 +162,7 @@ def test_a_lost_node_is_reported_beside_500_broken_objects(cluster, client, web)
         cluster.ask("/api/v1/nodes", method="POST", body=named("Node", "lost", status=lost))[0]
         == 201
     )
-    assert until(lambda: web.body("Broken: node/lost"), "the node").startswith("node/lost has not")
+    assert until(lambda: web.body("Broken: node/lost"), "the node").startswith(
+        "node/lost has been unreachable"
+    )
     assert len(web.titles("crowd")) == 10

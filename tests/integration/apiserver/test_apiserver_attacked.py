@@ -113,7 +113,7 @@ def test_bodies_half_sent_by_anybody_take_no_more_memory_than_all_may_together(
                 stream.sendall(head + b"x" * 2_900_000)
         assert victim.rss_mb() < before + 750  # 150 MB are buffers of TLS
         assert victim.is_prompt()
-    victim.log_has("clients keep us waiting with")
+    victim.log_has("slow clients hold")
     assert victim.settled_mb(before + 100) <= before + 100
 
 
@@ -263,7 +263,9 @@ def test_idle_connections_hold_up_nobody_and_leave_nothing(
         if request_first:
             assert 0.98 * room < opened <= room + 10
             assert grown_mb / opened < 80 / 1024
-            victim.log_has("connections are open, which is the most: cut")  # told once a second
+            victim.log_has(
+                "connections are open, which is the limit: closed the"
+            )  # told once a second
         assert victim.settled_descriptors(descriptors + 5) <= descriptors + 5
         # of 45 kB for each connection; what stays is scattered over pages that others use
         assert victim.settled_mb(memory_mb + 100) <= memory_mb + 100

@@ -100,7 +100,7 @@ def test_who_was_idle_longest_makes_room_for_a_new_one(caplog: pytest.LogCapture
     with caplog.at_level(logging.WARNING):
         asyncio.run(story())
     assert (
-        "3 connections are open, which is the most: cut 1 that had been waited for" in caplog.text
+        "3 connections are open, which is the limit: closed the 1 idle for longest" in caplog.text
     )
 
 
@@ -141,7 +141,7 @@ def test_where_all_are_served_a_new_one_is_told_and_nobody_cut(
 
     with caplog.at_level(logging.WARNING):
         asyncio.run(story())
-    assert "cut 0 that had been waited for longest, refused 1 new ones" in caplog.text
+    assert "closed the 0 idle for longest, refused 1 new ones" in caplog.text
 
 
 def test_a_lost_connection_is_freed_without_waiting_for_a_collection() -> None:

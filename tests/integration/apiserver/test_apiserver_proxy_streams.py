@@ -177,7 +177,7 @@ def test_who_switches_protocols_unasked(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer, w.backend.echo = SWITCH, True
         status, message = await w.message(f"{POD}/")
-        assert (status, "was not asked to" in message) == (502, True)
+        assert (status, "without an upgrade request" in message) == (502, True)
 
     in_proxy_world(tmp_path, story)
 

@@ -100,4 +100,4 @@ def test_workers_need_ports_that_are_known() -> None:
         timeout=120,
     )
     assert told.returncode == 2
-    assert "--workers needs ports that are known" in told.stderr
+    assert "--workers needs fixed ports" in told.stderr

@@ -254,7 +254,7 @@ def test_odd_id_tokens(cluster, claims, header, user):
 
 @pytest.mark.parametrize(
     ("location", "why"),
-    [("/again", "after 10 redirects"), ("http://127.0.0.1:{}/", "no https URL")],
+    [("/again", "after 10 redirects"), ("http://127.0.0.1:{}/", "not an https URL")],
 )
 def test_redirects_end_and_stay_encrypted(tmp_path, location: str, why: str) -> None:
     tls, bundle = server_tls(tmp_path)

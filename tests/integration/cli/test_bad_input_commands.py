@@ -198,7 +198,7 @@ def test_flags_of_the_api_server(changed: dict[str, str], words: str, directory:
 def test_a_certificate_where_a_key_should_be(directory: Path) -> None:
     wrong = str(directory / "pki" / "ca.crt")
     words = said(*apiserver(directory, service_account_signing_key_file=wrong))
-    assert "the key for ServiceAccount tokens is no unencrypted private key in PEM" in words
+    assert "the key for ServiceAccount tokens is not an unencrypted private key in PEM" in words
 
 
 @pytest.mark.parametrize("flag", ["secure_port", "grpc_port", "health_port"])
@@ -246,8 +246,8 @@ def test_flags_of_init(flags: list[str], words: str, tmp_path: Path) -> None:
     ("flags", "words"),
     [
         (["--data-dir", "/proc/none"], "cannot write /proc/none"),
-        (["--address", "localhost"], "--address 'localhost' is no IPv4 address"),
-        (["--address", "::1"], "--address '::1' is no IPv4 address"),
+        (["--address", "localhost"], "--address 'localhost' is not an IPv4 address"),
+        (["--address", "::1"], "--address '::1' is not an IPv4 address"),
         (["--address", "192.0.2.1"], "this machine does not have that address"),
         (["--name", "Bad_Name"], "'Bad_Name' cannot be a node's name"),
         (["--service-cidr", "x"], "cannot use --service-cidr x"),

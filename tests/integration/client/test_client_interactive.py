@@ -56,7 +56,7 @@ def test_a_log_comes_in_lines_of_a_bounded_length() -> None:
         ({"status": "Success"}, (0, "")),
         (EXIT_3, (3, "")),
         ({"status": "Failure", "message": "no sh"}, (None, "no sh")),
-        (None, "broke off"),
+        (None, "was lost"),
     ],
     ids=["success", "exit code", "not started", "cut"],
 )

@@ -357,5 +357,5 @@ async def test_a_stream_that_breaks_off_over_tls_is_unavailable(tmp_path):
     async with await asyncio.start_server(break_off, "127.0.0.1", 0, ssl=tls) as server:
         port = server.sockets[0].getsockname()[1]
         async with RestApi(ClientConfig(f"https://127.0.0.1:{port}", pki.ca)) as api:
-            with pytest.raises(UnavailableError, match="broke off"):
+            with pytest.raises(UnavailableError, match="was cut off"):
                 await read(api)

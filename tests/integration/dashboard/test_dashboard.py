@@ -399,7 +399,7 @@ def test_helm_releases_and_volumes_have_pages(cluster, page):
     expect(page.locator(".w-table tbody tr")).to_have_text(
         [re.compile(r"^photoslive.*2026-01-02T03.*3.0 MiB122026-01-03T04:00:00Z \(failed\)")]
     )
-    expect(page.locator(".w-view")).to_contain_text("Nothing saves these volumes")
+    expect(page.locator(".w-view")).to_contain_text("Nothing backs up these volumes")
     cluster.delete("pvc/photos", namespace="live")
 
 
@@ -595,14 +595,14 @@ def test_the_page_says_that_the_api_is_away_and_recovers(cluster, cable, viewer)
     cluster.apply(thing("v1", "ConfigMap", "before", "shop"))
     expect(rows(page)).to_have_text(["before"])
     cable.plugged = False
-    expect(page.get_by_role("alert")).to_contain_text("The API server is away")
+    expect(page.get_by_role("alert")).to_contain_text("The API server is unreachable")
     expect(rows(page)).to_have_text(["before"])
     cluster.delete("configmap/before", namespace="shop")
     cluster.apply(thing("v1", "ConfigMap", "meanwhile", "shop"))
     cable.plugged = True
     expect(rows(page)).to_have_text(["meanwhile"])
     cable.plugged = False
-    expect(page.get_by_role("alert")).to_contain_text("The API server is away")
+    expect(page.get_by_role("alert")).to_contain_text("The API server is unreachable")
     go(page, "/pods?ns=shop")
     expect(page.locator(".w-state")).to_contain_text("The API server does not answer")
     cable.plugged = True

@@ -392,7 +392,7 @@ def test_history_undoes_a_change_and_brings_back_a_namespace(cluster, space, bro
         page.get_by_role("button", name="Bring back").click()
         expect(page.locator(".w-prompt")).to_contain_text("gives the ClusterRole view")
         expect(confirm).to_be_disabled()
-        page.get_by_text("Access returns").click()
+        page.get_by_text("Access is restored").click()
         expect(page.locator(".w-prompt")).to_contain_text("--allow=access")
         confirm.click()
         expect(page.get_by_text("Not found")).to_have_count(0)

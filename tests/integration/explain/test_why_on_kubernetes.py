@@ -56,7 +56,7 @@ def test_a_small_set_of_situations(world: World) -> None:
 def test_the_list_says_once_what_kubernetes_does_not_tell(world: World) -> None:
     text = world.why("default", "-A -v")
     assert "service/search has no endpoints" in text
-    assert text.count("Kubernetes does not tell") == 1
+    assert text.count("Kubernetes does not report this") == 1
     assert "cannot be" not in text.splitlines()[-1]  # no object is odd
     assert "kube-system" not in text
 
@@ -116,7 +116,7 @@ def test_the_dashboard_shows_a_cause_and_applies_its_remedy(world: World) -> Non
         tab(browser, served, "/?ns=default") as page,
     ):
         problem = page.locator(".w-problem", has_text="service/search has no endpoints")
-        expect(page.get_by_text("Kubernetes does not tell")).to_be_visible()
+        expect(page.get_by_text("Kubernetes does not report this")).to_be_visible()
         expect(page.get_by_role("link", name="Backups")).to_have_count(0)
         problem.get_by_role("button", name="Review and apply").click()
         expect(page.locator(".w-prompt .w-removed")).to_contain_text("app: serach")

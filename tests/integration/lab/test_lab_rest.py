@@ -81,7 +81,7 @@ def test_answers_of_both_framings_on_one_connection(
 @pytest.mark.parametrize(
     ("answer", "hang", "why"),
     [
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", False, "broke off"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", False, "was cut off"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", True, "TimeoutError"),
         (b"SSH-2.0 OpenSSH\r\n\r\n", False, "malformed HTTP"),
         (b"", True, "TimeoutError"),

@@ -74,7 +74,7 @@ def test_a_running_master_is_saved_and_comes_back_on_an_empty_machine(tmp_path: 
         code, said = run("backup", file, "--data-dir", old)
         assert (code, "warning" in said) == (0, False), said
         restore = [*forks.WHERRY, "restore", file, "--data-dir"]
-        assert "still has a majority (answers: m1)" in forks.run([*restore, new]).stderr
+        assert "still has a quorum (answers: m1)" in forks.run([*restore, new]).stderr
         assert not new.exists()
         forced = forks.run([*restore, tmp_path / "drill", "--force"])
         assert (forced.returncode, "compared with master m1" in forced.stdout) == (0, True)

@@ -230,7 +230,7 @@ def test_servers_that_do_not_answer(cluster: HollowCluster, tmp_path: Path) -> N
 def test_a_name_that_the_certificate_does_not_have(cluster: HollowCluster, tmp_path: Path) -> None:
     server = f"https://127.1:{cluster.ports['secure']}"  # 127.0.0.1, by another name
     said = refused(arguments(cluster, tmp_path, server=server), tmp_path)
-    assert f"{server} shows a certificate that is not for this name" in said
+    assert f"{server} presents a certificate that is not for this name" in said
 
 
 # -- certificates ------------------------------------------------------------------------------

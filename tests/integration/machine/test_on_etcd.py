@@ -202,7 +202,7 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         assert "replaced" in etcd.shell(rewrite)
 
         etcd.kill("e1")
-        master.says("no majority of its members")
+        master.says("it has no quorum")
         both = tmp_path / "both.crt"
         both.write_text(
             (etcd.directory / "ca.crt").read_text() + (master.directory / "pki/ca.crt").read_text()
@@ -246,10 +246,10 @@ def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
 
     assert failure(ca="ca.crt", key="wherry.key") == ""
     assert failure(ca="none").endswith("none: No such file or directory")
-    assert failure(ca="ca.der").endswith("ca.der is no certificate in PEM")
-    assert "other.crt is no private key" in failure(key="other.crt")
+    assert failure(ca="ca.der").endswith("ca.der is not a certificate in PEM")
+    assert "other.crt is not a private key" in failure(key="other.crt")
     assert "other.key is not the key of" in failure(key="other.key")
-    assert "is not of the authority" in failure(ca="other.crt")
+    assert "is not signed by the CA" in failure(ca="other.crt")
     assert "it refuses" in failure(cert="other.crt", key="other.key")
 
 

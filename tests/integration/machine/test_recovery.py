@@ -146,7 +146,7 @@ def test_a_share_and_a_run_that_was_killed(cluster, wherry, tmp_path):
     first = file.read_text()
     for name in NAMES:
         cluster.ask(f"{SECRETS}/{name}", method="DELETE")
-    assert "give each cluster a location of its own" in wherry("setup", share, "other", code=2)
+    assert "give each cluster its own location" in wherry("setup", share, "other", code=2)
     file.rename(tmp_path / "file.unfinished")
     wherry("setup", share, file)
     assert file.read_text() == first
@@ -201,7 +201,7 @@ def test_a_claims_last_backup_is_that_of_the_location(cluster, wherry, tmp_path)
     shutil.copytree(first, tmp_path / "copy")
     assert "has no backup of" not in wherry("setup", tmp_path / "copy", "file")
     assert noted() == {"last"}
-    assert "has no backup of 1 claim(s)" in wherry("setup", empty, "file")
+    assert "has no backup of 1 PVC(s)" in wherry("setup", empty, "file")
     assert noted() == {"problem"}
     wherry("setup", first, "file")
     assert noted() == {"last"}

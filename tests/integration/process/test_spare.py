@@ -49,7 +49,7 @@ def test_a_fork_looks_like_a_new_interpreter(tmp_path: Path) -> None:
     (tmp_path / "child.py").write_text(CHILD)
     argv = [sys.executable, "-c", SUPERVISOR]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, timeout=120)
-    assert (done.returncode, done.stderr) == (0, "process ended; starting it again\n")
+    assert (done.returncode, done.stderr) == (0, "process exited; restarting it\n")
     lines = [line for name in "ab" for line in (tmp_path / name).read_text().splitlines()]
     lives = list(map(json.loads, lines))
     assert [life["forked"] for life in lives] == [False, True, False]

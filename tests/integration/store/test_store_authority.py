@@ -70,7 +70,7 @@ def test_who_shows_its_certificate_is_not_served_any_more(tmp_path: Path) -> Non
             while not any(end.got for end in served):
                 await asyncio.sleep(0.01)
             knowing = Sockets(None, client_context(files(new)), PeerTrust(old.ca, SystemClock()))
-            with pytest.raises(ConnectionAbortedError, match="not trusted any more"):
+            with pytest.raises(ConnectionAbortedError, match="no longer trusted"):
                 await knowing.dial(endpoint, End())
             connections[1].close()
             await ends[1].ended.wait()

@@ -31,7 +31,7 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
 
             monkeypatch.setattr(old_cluster, "probe", probe_and_thaw)
             processes.send("m1", signal.SIGSTOP)
-            assert "still has a majority" in await majority()
+            assert "still has a quorum" in await majority()
             assert seen[0] is NotFound.SILENT
             asked = len(seen)
             processes.kill("m1")

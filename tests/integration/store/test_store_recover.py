@@ -94,7 +94,7 @@ def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
             assert status["totalKey"] >= len(before)
             in_place = [*flags(processes, "m1", "new"), "--data-dir", processes.directory / "new"]
             said = await wherry("snapshot", "restore", file, *in_place, code=2)
-            assert "may still have a majority" in said
+            assert "may still have a quorum" in said
             restored = Processes(3, flags=("--initial-cluster-token", "restored"))
             try:
                 for name in restored.names:
@@ -132,7 +132,7 @@ def test_a_backup_is_possible_when_the_majority_is_gone() -> None:
             said = await wherry(
                 "snapshot", "save", file, "--socket", processes.directory / "m1.sock"
             )
-            assert "no majority answers" in said
+            assert "there is no quorum" in said
             assert 'totalKey":1' in await wherry("snapshot", "status", file, "-w", "json")
 
     asyncio.run(main())
@@ -192,7 +192,7 @@ def test_a_cluster_comes_back_from_one_disk() -> None:
             path = processes.directory / survivor
             processes.kill(survivor, signal.SIGKILL)
             said = await wherry("recover", "--data-dir", path, "--yes", code=2)
-            assert "may still have a majority" in said
+            assert "may still have a quorum" in said
             for name in lost:
                 processes.kill(name, signal.SIGKILL)
                 shutil.rmtree(processes.directory / name)
@@ -202,7 +202,7 @@ def test_a_cluster_comes_back_from_one_disk() -> None:
             )
             assert report["keys"] == len(load.acknowledged)
             said = await wherry("recover", "--data-dir", path, "--initial-cluster", peers, "--yes")
-            assert "nobody can say" in said
+            assert "if any, is unknown" in said
             pin = (processes.directory / f"{survivor}.sock.cluster").read_text().strip()
             assert f"of cluster {pin}, alone" in said
             processes.start(survivor)

@@ -208,8 +208,8 @@ def test_mistakes_of_a_test_are_named(faults):
         (lambda: faults.inject("timeout", times=0), "at least 1"),
         (lambda: faults.inject("crash"), "has no process to crash"),
         (lambda: faults.inject("stale-read"), "needs a revision"),
-        (lambda: faults.inject("downtime"), "only the sweep gives"),
-        (lambda: faults.stale_reads(""), "is no resourceVersion"),
+        (lambda: faults.inject("downtime"), "only the sweep injects"),
+        (lambda: faults.stale_reads(""), "is not a resourceVersion"),
         (lambda: faults.stale_reads(10**9).__enter__(), "has not reached"),
     ]:
         with pytest.raises(ConfigError, match=message):
@@ -285,7 +285,7 @@ def test_an_operator_that_exits_is_restarted_and_must_then_stay(tmp_path):
     assert (code, "did not happen" in output) == (0, False), output
     arguments[1] = "--wherry-fault=crash at update apps.example.com/status"
     code, output = run_pytest(tmp_path, "resume", *arguments)
-    assert (code, "the operator does not come to rest" in output) == (1, True), output
+    assert (code, "the operator does not become idle" in output) == (1, True), output
 
 
 @pytest.mark.release

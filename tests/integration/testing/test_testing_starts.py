@@ -91,7 +91,7 @@ if not os.path.exists({str(tmp_path / "ended")!r}):
     cluster.apply(HOOK)
     cluster.run([sys.executable, "-S", "-c", ending + SERVER, hook.port, hook.cert_dir])
     cluster.apply(secret("first"))
-    assert "operator has ended with code 1" in cluster.report()
+    assert "operator exited with code 1" in cluster.report()
 
 
 @pytest.mark.parametrize("move", ["advance", "jump"])
@@ -118,13 +118,13 @@ def test_an_operator_that_is_never_quiet_is_named_with_its_writes(cluster):
     assert set(cluster.writes(resource="apps/status")) == {
         "update apps.example.com/status default/web"
     }
-    with pytest.raises(ConfigError, match="'get' is no write"):
+    with pytest.raises(ConfigError, match="'get' is not a write"):
         cluster.writes("get")
 
 
 def test_quiet_is_not_that_of_a_dead_operator(cluster):
     cluster.run(["sh", "-c", "exit 3"])
-    with pytest.raises(WaitError, match="operator has ended with code 3"):
+    with pytest.raises(WaitError, match="operator exited with code 3"):
         cluster.wait_quiet(0.1)
 
 

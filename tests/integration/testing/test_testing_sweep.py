@@ -87,7 +87,7 @@ def test_a_fault_shows_its_bug(swept, bug):
 
 def test_an_operator_that_never_rests_fails_unless_its_field_is_ignored(swept):
     verdict = swept("restless", timeout_s=1, settle_s=5)
-    assert "does not come to rest: it keeps writing: update apps.example.com/status" in (
+    assert "does not become idle: it keeps writing: update apps.example.com/status" in (
         verdict.failure
     )
     assert verdict.summary == "no fault was tried"

@@ -192,7 +192,7 @@ def test_an_operator_gets_its_environment_and_can_be_restarted(cluster, tmp_path
 
 def test_wait_gives_up_when_an_operator_has_ended(cluster):
     cluster.run([sys.executable, "-S", "-c", "raise SystemExit(3)"])
-    with pytest.raises(WaitError, match="operator has ended with code 3"):
+    with pytest.raises(WaitError, match="operator exited with code 3"):
         cluster.wait("cm/never", timeout=600)
 
 
@@ -205,7 +205,7 @@ def test_wait_gives_up_when_an_operator_has_ended(cluster):
         (lambda c: c.run(["tr\0ue"]), "null byte"),
         (lambda c: c.run(["true"], env={"A=B": "c"}), "illegal environment variable"),
         (lambda c: c.run(["true"], service_account="a/b/c"), "expected NAMESPACE/NAME"),
-        (lambda c: c.kubeconfig_for(""), "no certificate can name"),
+        (lambda c: c.kubeconfig_for(""), "cannot create a certificate for"),
         (lambda c: c.forward("ns/name", 70_000), "expected 1 to 65535"),
         (lambda c: c.advance(-1), "0 or more"),
         (lambda c: c.advance(float("nan")), "0 or more"),
@@ -354,7 +354,7 @@ def test_the_report_has_requests_warnings_and_causes(cluster):
 
     sections = dict(part.split("\n", 1) for part in cluster.report().split("--- ")[1:])
 
-    assert sections.pop("output of operator (ended with code 1)") == "giving up\n"
+    assert sections.pop("output of operator (exited with code 1)") == "giving up\n"
     last = sections.pop("last requests").splitlines()[-1]
     assert (
         f"{operator.user} GET /api/v1/namespaces/kept/secrets?limit=500 403 secrets is forb" in last

@@ -149,7 +149,7 @@ def test_go_has_faults_for_a_manager_in_its_process_and_reports_a_failure(tmp_pa
     script = 'test -z "$(gofmt -l wherrytest inprocess)"; wherry test -- go test ./...'
     code, output = shell(script, tmp_path, environment(tmp_path, go=True), cwd=work)
     assert re.findall(r"--- FAIL: (\w+)", output) == ["TestFails"], output
-    assert re.search(r"output of operator \(ended with code 1\)\s+no luck", output), output
+    assert re.search(r"output of operator \(exited with code 1\)\s+no luck", output), output
     assert "ok  \texample.com/operator/inprocess" in output
     assert code == 1
 

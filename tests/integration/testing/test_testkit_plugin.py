@@ -126,8 +126,8 @@ def test_the_manuals_test_passes_a_failure_is_explained_and_other_tests_pay_noth
         timeout=600,
     )
     assert ran.stdout.startswith("..F"), ran.stdout + ran.stderr
-    assert "operator has ended with code 1" in ran.stdout
-    assert re.search(r"wherry: output of operator \(ended with code 1\) -+\nno luck\n", ran.stdout)
+    assert "operator exited with code 1" in ran.stdout
+    assert re.search(r"wherry: output of operator \(exited with code 1\) -+\nno luck\n", ran.stdout)
     assert list((tmp_path / "tmp").iterdir()) == []
 
 

@@ -163,7 +163,7 @@ def test_a_failure_has_the_programs_code_and_a_report_and_leaves_nothing(tmp_pat
     script = "wherry test --operator 'echo no luck' sh leaving"
     code, output = shell(script, tmp_path, environment(tmp_path) | other)
     assert code == 3, output
-    assert "--- output of operator (ended with code 0)\nno luck\n" in output
+    assert "--- output of operator (exited with code 0)\nno luck\n" in output
     assert f"KUBECONFIG={tmp_path}" in output
     assert not [name for name in other if name in output]
     assert all(map(is_gone, (tmp_path / "pids").read_text().split()))
@@ -187,7 +187,7 @@ def test_a_program_does_not_wait_for_an_operator_that_has_ended(tmp_path):
     code, output = shell(script, tmp_path, environment(tmp_path))
     assert code == 1
     assert "tls.key\nport 9443\n" in output
-    assert output.endswith("wherry: the operator has ended with code 4, so sleep was stopped\n")
+    assert output.endswith("wherry: the operator exited with code 4, so sleep was stopped\n")
 
 
 slow = pytest.mark.release
@@ -202,7 +202,7 @@ slow = pytest.mark.release
         pytest.param("absent", 127, "wherry: cannot run absent: No such file", marks=slow),
         pytest.param("./pod.yaml", 126, "Permission denied", marks=slow),
         pytest.param("sh -c 'kill -9 $$'", 137, "", marks=slow),
-        pytest.param("--prepare /bin/false true", 2, "has ended with code 1", marks=slow),
+        pytest.param("--prepare /bin/false true", 2, "exited with code 1", marks=slow),
         pytest.param("--prepare pod.yaml true", 2, '--prepare pod.yaml: Pod "a" is', marks=slow),
         pytest.param("--date soon true", 2, "expected one such as", marks=slow),
         pytest.param(

@@ -73,7 +73,7 @@ def bound_volume(shop: Shop) -> str:
 
 def test_last_change_of_a_user_is_taken_back_once(shop):
     shop.apply(deployment("web", image="nginx:1"))
-    assert "takes back a creation" in shop.undo("deploy/web", code=2)
+    assert "reverts a creation" in shop.undo("deploy/web", code=2)
     shop.apply(deployment("web", image="nginx:2"))
     shop.apply(deployment("web", image="nginx:3"))
     shown = shop.undo("deploy/web", "--dry-run")
@@ -93,7 +93,7 @@ def test_undo_to_a_time_can_be_taken_back(shop):
     then = shop.now()
     shop.apply(config_map("a", v="2"), config_map("b"))
     assert "did not exist at" in shop.undo("cm/b", "--to", then, code=2)
-    assert "Created since, and staying:\n  configmap/b" in shop.undo("", "--to", then)
+    assert "Created since, and kept:\n  configmap/b" in shop.undo("", "--to", then)
     assert (shop.get("cm/a")["data"], bool(shop.get("cm/b"))) == ({"v": "1"}, True)
     shop.undo("cm/a")
     assert shop.get("cm/a")["data"] == {"v": "2"}
@@ -168,7 +168,7 @@ def test_why_names_the_command_for_a_deleted_object(shop):
     shop.delete("deploy/web")
     said = shop.run("why", "deploy/web").text
     assert re.search(r"deployment/web was deleted .* ago \(.*\) by kubernetes-admin", said)
-    type_hint(shop, said.removesuffix("' brings it back"))
+    type_hint(shop, said.removesuffix("' restores it"))
     assert shop.get("deploy/web")
     shop.delete()
     for what in ("cm/a", f"ns/{shop.name}"):
@@ -183,7 +183,7 @@ def test_definition_comes_back_with_its_objects(shop):
     shop.apply(shop.widget("w", size=3))
     name = f"widgets.{shop.group}"
     shop.delete(f"crd/{name}")
-    until(lambda: "definition of" in shop.run("undo", f"{name}/w").text, "the end of the kind")
+    until(lambda: "CRD of" in shop.run("undo", f"{name}/w").text, "the end of the kind")
     assert "+  size: 3" in shop.run("history", f"widget.{shop.group}/w").text
     type_hint(shop, shop.undo(f"{name}/w", code=2))
     assert shop.get(f"{name}/w")["spec"] == {"size": 3}
@@ -278,7 +278,7 @@ def test_nothing_runs_in_a_namespace_whose_policy_is_refused(shop):
         named("ValidatingAdmissionPolicyBinding", shop.name, version, spec=in_force),
     )
     try:
-        assert "networkpolicy/deny must be back first" in shop.undo(code=3)
+        assert "networkpolicy/deny must be restored first" in shop.undo(code=3)
         assert (shop.get("deploy/web"), shop.get("rolebinding/alice")) == (None, None)
     finally:
         shop.delete(f"validatingadmissionpolicybinding/{shop.name}")
@@ -337,7 +337,7 @@ def test_next_owner_of_a_name_gets_nothing_unasked(shop, tmp_path):
         assert "plans" not in str(own.request("GET", path))
         with pytest.raises(Exception, match="at the cluster scope"):
             own.request("GET", f"{path}?former=true")
-    assert "was created anew by" in shop.undo(code=3)
+    assert "was recreated by" in shop.undo(code=3)
     assert shop.get("secret/db") is None
     shop.undo("", "--allow=access")
     assert password(shop) == "hunter2"
@@ -373,7 +373,7 @@ def test_removed_user_never_returns(shop, tmp_path):
     flag = f"--kubeconfig={shop.kubeconfig}"
     subprocess.run(killed_after(0, "user", "remove", name, flag), check=True, capture_output=True)
     assert "was removed" in shop.undo("", "--to", then, *ALL_CONSENTS)
-    assert "never returns" in shop.undo("ns/wherry-users", "--to", then, *ALL_CONSENTS)
+    assert "never restored" in shop.undo("ns/wherry-users", "--to", then, *ALL_CONSENTS)
     assert shop.get(f"rolebinding/wherry-user-{name}") is None
     assert name not in str(shop.client.list("sa", namespace="wherry-users"))
 

@@ -145,13 +145,13 @@ def test_three_masters_and_two_nodes(desk: Desk) -> None:
     desk.wait("without", *OVER_GRPC)
     desk.wait("kept", *FETCH)
     desk.wait("kept", *INGRESS)
-    assert "no majority" in desk.run("wherry", "local", "stop", "dev", "master-2")
+    assert "no quorum" in desk.run("wherry", "local", "stop", "dev", "master-2")
     assert desk.attempt("kubectl", "get", "nodes", "--request-timeout=3s").returncode != 0
     desk.wait("kept", *INGRESS)
 
     desk.run("wherry", "local", "stop", "dev")
     assert desk.engine("ps", "--quiet") == ""
-    assert "no majority" in desk.run("wherry", "local", "start", "dev", "master-3")
+    assert "no quorum" in desk.run("wherry", "local", "start", "dev", "master-3")
     desk.run("wherry", "local", "start", "dev")
     assert desk.run("kubectl", "get", "nodes").count(" Ready ") == 5
     desk.wait("kept", *FETCH)

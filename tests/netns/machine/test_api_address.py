@@ -207,11 +207,11 @@ def test_a_rotation_moves_the_address_before_it_restarts_an_api_server(tmp_path:
 @pytest.mark.parametrize(
     ("value", "said"),
     [
-        ("api.example", "is no IPv4 address"),
+        ("api.example", "is not an IPv4 address"),
         ("192.168.78.1", "is the address of master m1"),
         ("192.168.78.50", "this machine's own address, on eth0"),
-        ("192.168.78.255", "no host address in a subnet"),
-        ("192.168.99.1", "no host address in a subnet"),
+        ("192.168.78.255", "not a host address in a subnet"),
+        ("192.168.99.1", "not a host address in a subnet"),
         ("10.96.0.7", "in the cluster's range 10.96.0.0/12"),
     ],
 )

@@ -100,7 +100,7 @@ def test_the_backup_of_a_joined_master_is_a_lone_one_that_others_join(tmp_path: 
         made.stop("m1")
         status = made.run("m2", "status", *data)
         assert status.returncode == 2
-        assert "no majority: 1 of 2 voters answer, not m1" in status.stdout
+        assert "no quorum: 1 of 2 voters answer, not m1" in status.stdout
         assert "is in use by 'wherry up'" in made.run("m2", "restore", file, *data).stderr
         made.stop("m2")
         assert "Keep m1 stopped" in made.done("m2", "restore", file, *data)

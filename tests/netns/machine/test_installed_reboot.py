@@ -121,7 +121,7 @@ def test_a_drop_in_that_containerd_refuses_is_taken_back(machines: Machines) -> 
         print(done.stdout, done.stderr)
         assert done.returncode == 2
         assert cause in done.stderr
-        assert "the earlier containerd.toml is back" in done.stderr
+        assert "the earlier containerd.toml is restored" in done.stderr
         assert master.run("cat", config) == before
     log = master.run(*re.search("'(journalctl .*?)'", done.stderr)[1].split())
     assert re.search("failed to load plugin.*soon", log)

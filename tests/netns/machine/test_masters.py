@@ -101,14 +101,14 @@ def test_a_join_that_was_killed_is_repeated(four: Machines) -> None:
         if not (four.data("m2") / "machine.yaml").exists():
             early = four.run("m2", "up", "--data-dir", str(four.data("m2")))
             assert early.returncode == 2
-            assert "'wherry join' did not come to its end" in early.stderr
+            assert "'wherry join' did not finish" in early.stderr
     four.done("m2", *words)
     assert "nothing to do" in four.done("m2", *words)
     four.up("m2")
     until(lambda: four.members("m1") == {"m1": False, "m2": False}, "two voters")
     other = four.token("m1", "--role", "master")
     four.kill("m2")
-    assert "majority of the masters is up" in refused(four, "m3", other, "m1")
+    assert "a quorum of the masters" in refused(four, "m3", other, "m1")
     four.up("m2")
     assert four.kubectl("m2", "get", "nodes", "-o", "name")
 
@@ -144,12 +144,12 @@ def test_the_first_master_dies_during_a_join_and_starts_with_its_old_command_lin
 
 def test_what_is_refused(four: Machines) -> None:
     node = (four.data("m1") / "join.token").read_text().strip()
-    assert "this token makes a machine a node only" in refused(four, "m2", node, "m1")
+    assert "this token can only join a node" in refused(four, "m2", node, "m1")
     other = four.token("m1", "--role", "master")
     wrong = f"{node}.{other.rpartition('.')[2]}"
     assert "has no keys for the token" in refused(four, "m2", wrong, "m1")
     wrong = f"{other.rpartition('.')[0]}.{'0' * 64}"
-    assert "does not open the masters' keys" in refused(four, "m2", wrong, "m1")
+    assert "does not decrypt the masters' keys" in refused(four, "m2", wrong, "m1")
     short = four.token("m1", "--role", "master", "--ttl", "1s")
     said = until(lambda: _expired(four, short), "the end of a token")
     assert "it has expired" in said

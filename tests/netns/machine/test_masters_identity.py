@@ -129,7 +129,7 @@ def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -
         ("store", "snapshot", "restore", snapshot, *member, beside, "--initial-cluster-token=new"),
     ):
         refused = three.run("m1", *words)
-        assert "still has a majority (answers: m2, m3)" in refused.stderr, words
+        assert "still has a quorum (answers: m2, m3)" in refused.stderr, words
         assert refused.returncode == 2
 
     three.done("m1", "restore", backup, "--force", *data(three, "m1"))

@@ -191,7 +191,7 @@ def test_masters(machines: Machines) -> None:
     # The second of two cannot leave while the first is down, and leaves it working otherwise.
     m1.run("systemctl", "stop", "wherry")
     refused = m2.attempt("wherry", "uninstall", "--purge")
-    assert (refused.returncode, "no majority" in refused.stderr) == (2, True)
+    assert (refused.returncode, "no quorum" in refused.stderr) == (2, True)
     assert m2.run("systemctl", "is-active", "wherry") == "active\n"
     page.type(m1, "systemctl start wherry")
     note(m1, "two")
@@ -221,7 +221,7 @@ def test_masters(machines: Machines) -> None:
 
     m1.run("wherry", "uninstall", "--purge", "--keep-member")
     machines.install(m1)
-    wait(lambda: "of another authority" in status(m2), "the report")
+    wait(lambda: "from another CA" in status(m2), "the report")
     m2.kubectl("wait", "--for=condition=Ready=Unknown", "--timeout=280s", "node/m1")
     page.block(m1, 1, pipx=pipx, TOKEN=master_token(m2))
     wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
@@ -366,7 +366,7 @@ def test_a_lost_majority(machines: Machines) -> None:
     note(m3, "before")
     m1.destroy()
     m2.destroy()
-    wait(lambda: "no majority" in status(m3), "the report")
+    wait(lambda: "no quorum" in status(m3), "the report")
     page.section = "The majority is lost"
     m3.run("systemctl", "stop", "wherry")
     assert "m3" in page.type(m3, "wherry store recover --inspect")

@@ -109,7 +109,7 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
         ("wal-postgres-0", "PostgreSQL"),
         ("notes", "SQLite"),
     ):
-        assert f"claim default/{claim} holds files of {name}" in said
+        assert f"PVC default/{claim} holds files of {name}" in said
     assert "holds files of SQLite" in master.attempt("wherry", "status").stdout
     typed(master, ANNOTATE)
     assert "holds files of" not in master.attempt("wherry", "status").stdout

@@ -183,7 +183,7 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     recovery_file_for(spare, recovery)
     assert "nothing was changed" in spare.install("--restore=/root/recovery.yaml", "--dry-run")
     assert spare.attempt("ls", "/etc/wherry", "/var/lib/wherry").stdout == ""
-    assert "this would make a second cluster" in refused(spare)
+    assert "this would create a second cluster" in refused(spare)
     recovery_file_for(spare, recovery.replace("mastersPassword: ", "mastersPassword: x"))
     assert "wrong password" in refused(spare)
     assert set(spare.run("ls", "/var/lib/wherry").split()) <= {"lock"}
@@ -199,7 +199,7 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     master.switch_on()
     said = master.install("--restore=/root/recovery.yaml", mirror=False)
     assert "fetch the masters' archive" not in said
-    assert "node node answers, and keeps its pods and claims" in said
+    assert "node node answers, and keeps its pods and PVCs" in said
     assert owner.in_photos("cat /uploads/file") == "newer\n"
     typed(master, BACKUP)
     assert "needs an empty machine" in refused(master)
@@ -230,7 +230,7 @@ def test_without_images_it_does_not_wait_and_a_dump_is_named(here: Site, tmp_pat
     owner.use(spare)
     assert owner.in_photos("cat /uploads/file") == "saved\n"
     assert "dumped/uploads has lost its files" in spare.attempt("wherry", "status").stdout
-    spare.run(*re.search(r"claim dumped/uploads has only dumps.* run '(.*?)'", said)[1].split())
+    spare.run(*re.search(r"PVC dumped/uploads has only dumps.* run '(.*?)'", said)[1].split())
     owner.kubectl("rollout", "status", "-ndumped", "deploy/web", "--timeout=5m")
     spare.run("wherry", "volume", "dump", "uploads", "-ndumped", "/root/out")
     assert spare.run("sh", "-c", "cat /root/out/*") == "rows\n"

@@ -67,11 +67,11 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         owner.well()
         assert not accepted("m3")
 
-        assert "majority" in restore(made, "m4").stderr
+        assert "quorum" in restore(made, "m4").stderr
         made.stop("m1")
         made.stop("m2")
         # For a moment m3 may still follow its leader, and the refusal is then that of a majority.
-        until(lambda: "still has a majority" not in restore(made, "m4").stderr, "no majority")
+        until(lambda: "still has a quorum" not in restore(made, "m4").stderr, "no quorum")
         assert f"'wherry rotate {credential}'" in restore(made, "m4").stderr  # m3 knows
         assert not (made.data("m4") / "store").exists()
         made.stop("m3")

@@ -64,7 +64,7 @@ def test_a_leaked_kubeconfig_and_join_token_are_refused(made: Machines) -> None:
     status = made.run("m1", "status", "--data-dir", str(made.data("m1"))).stdout
     [remedy] = re.findall(r"'(wherry rotate ca [^']+)'", status)
     with watching(made, "m1", leaked) as watches:
-        assert "refuses the certificates of the old authority" in made.shell("m1", remedy)
+        assert "refuses the certificates of the old CA" in made.shell("m1", remedy)
         assert made.kubectl("m1", "create", "configmap", "afterwards", "-n", "kube-public")
         assert accepting(made, "m1", leaked, ports) == []
         assert [file for file in watches if "afterwards" in file.read_text()] == []

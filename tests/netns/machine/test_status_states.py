@@ -55,7 +55,7 @@ def killed(o: Owner) -> Story:
     o.type("m3", (yield), "wherry up")
 
 
-@state("m2 and m3 are down", "m1", "no majority: 1 of 3 voters answer, not m2, m3")
+@state("m2 and m3 are down", "m1", "no quorum: 1 of 3 voters answer, not m2, m3")
 def no_majority(o: Owner) -> Story:
     o.made.kill("m2")
     o.made.kill("m3")
@@ -162,7 +162,7 @@ def damaged_certificate(o: Owner) -> Story:
     o.restart("m3")
 
 
-@state("m3's disk is full", "m3", "too little to go on writing")
+@state("m3's disk is full", "m3", "too little to keep writing")
 def disk_full(o: Owner) -> Story:
     store = o.made.data("m3") / "store"
     o.made.stop("m3")
@@ -262,7 +262,7 @@ def restored(o: Owner) -> Story:
 @state(
     "m3 was started with an empty data directory",
     "m1",
-    "m3 … runs another cluster: its certificate is of another authority",
+    "m3 … runs another cluster: its certificate is from another CA",
 )
 def emptied(o: Owner) -> Story:
     o.made.stop("m3")

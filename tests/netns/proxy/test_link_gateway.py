@@ -155,7 +155,7 @@ def test_from_the_token_to_the_end_of_a_link(tmp_path: Path) -> None:
 
             await former.create(dialing, {OWN_KEY: west_key}, term=4)
             await stack.enter_async_context(former.running("former"))
-            assert "a later gateway" in await former.reports("error")
+            assert "a newer gateway" in await former.reports("error")
 
             await east.api.delete(CLUSTER_LINK, "peer")
 

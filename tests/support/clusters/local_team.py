@@ -96,7 +96,10 @@ def delete_beside_a_guest(desk: Desk) -> None:
     _create_without_waiting(desk)
     desk.engine("run", "--detach", "--name=db", "--network=wherry-dev", "busybox:1", "sleep", "1d")
     deleted = desk.attempt(*LOCAL, "delete", "dev")
-    assert (deleted.returncode, deleted.stderr) == (0, "the network wherry-dev stays, for db\n")
+    assert (deleted.returncode, deleted.stderr) == (
+        0,
+        "the network wherry-dev is kept, because it is used by db\n",
+    )
     assert desk.run(*LOCAL, "list").count("\n") == 1
     assert "there is no cluster 'dev'" in desk.attempt(*LOCAL, "delete", "dev").stderr
     assert "waiting for master-1" in desk.attempt(*LOCAL, "create", "dev", "--timeout=1").stderr
@@ -139,7 +142,7 @@ def live_a_life(desk: Desk) -> None:
     desk.wait("kept", *curl(8081))
     assert "cannot be removed" in desk.attempt(*LOCAL, "edit", FILE).stderr
     wrong = desk.attempt(*LOCAL, "edit", "team", "--up-arg=kubelet-arg=no-such-flag@node")
-    assert "team runs as before" in wrong.stderr, wrong
+    assert "team keeps its earlier settings" in wrong.stderr, wrong
     assert "No such option '--no-such-flag'" in wrong.stderr
 
     desk.run(*LOCAL, "stop", FILE)

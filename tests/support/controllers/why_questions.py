@@ -147,7 +147,7 @@ QUESTIONS = (
         "hystax/optscale/issues/568",
         "the only node that could take the pod is unreachable",
         "deployment/web",
-        ("node/away has not answered",),
+        ("node/away has been unreachable",),
         [
             made(
                 "Node",

@@ -86,7 +86,7 @@ def test_mirrors_keep_their_order_and_logins_their_server() -> None:
         ("mirrors: {a: {endpoint: ['ftp://b']}}", "an endpoint must be"),
         ("mirrors: {a: {rewrite: {b: c}}}", "rewrite needs"),
         ("configs: {a: {auth: {auth: eA==}}}", "username:password"),
-        ("configs: {a: {tls: {key_file: k}}}", "need each other"),
+        ("configs: {a: {tls: {key_file: k}}}", "must be given together"),
         ("configs: {'*': {auth: {username: u}}}", "any registry"),
     ],
 )

@@ -88,7 +88,7 @@ def test_what_fails_on_any_day_is_one_line_and_tried_again(
     play(scenario)
     said = [r for r in caplog.records if "No space left" in r.getMessage()]
     assert [r.getMessage().partition("pod default/p: ")[2] for r in said] == [
-        f"[Errno 28] No space left on device: '/some/file'; again in {delay_s} s"
+        f"[Errno 28] No space left on device: '/some/file'; retrying in {delay_s} s"
         for delay_s in (2, 4)
     ]
     assert not [r for r in caplog.records if r.exc_info]

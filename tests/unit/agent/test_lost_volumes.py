@@ -66,7 +66,7 @@ class Node:
 def test_a_missing_directory_is_not_made_anew(tmp_path: Path, source: str) -> None:
     node = Node(tmp_path, source)
     node.saved()
-    with pytest.raises(MountError, match="is missing, and claim db has a backup"):
+    with pytest.raises(MountError, match="is missing, and PVC db has a backup"):
         node.mount()
     assert not node.path.exists()
     assert node.asks == (source == "local-path"), "another volume's disk may just not be mounted"
@@ -84,7 +84,7 @@ def test_directories_alone_are_an_empty_volume(tmp_path: Path) -> None:
     (node.path / "sub/path/file").touch()
     node.mount()
     (node.path / backup.WORK / "swapping").touch()
-    with pytest.raises(MountError, match="has not come to its end"):
+    with pytest.raises(MountError, match="has not finished"):
         node.mount()
 
 
@@ -111,7 +111,7 @@ def test_a_checkpoint_from_before_the_first_backup_is_not_believed(tmp_path: Pat
     node.mount(master=False)
     node.saved()
     node.path.rmdir()
-    with pytest.raises(MountError, match="no master tells"):
+    with pytest.raises(MountError, match="no master reports whether"):
         node.mount(master=False)
     with pytest.raises(MountError, match="has a backup"):
         node.mount()

@@ -329,7 +329,7 @@ def test_a_volume_gives_its_group_to_containers(tmp_path: Path) -> None:
         return edits.apply(own).security.supplemental_groups
 
     assert (groups("1234"), groups("7")) == ((7, 1234), (7,))
-    with pytest.raises(ContainerConfigError, match="gid of PV pv is no group id"):
+    with pytest.raises(ContainerConfigError, match="gid of PV pv is not a group id"):
         groups("staff")
 
 

@@ -60,13 +60,13 @@ async def stored(store: Store, at: bytes = KEY) -> bytes:
 @pytest.mark.parametrize(
     ("providers", "resources", "said"),
     [
-        ([key("k")], "secret", "'secret' is no stored resource"),
-        ([key("k")], "events.events.k8s.io", "is no stored resource"),
+        ([key("k")], "secret", "'secret' is not a stored resource"),
+        ([key("k")], "events.events.k8s.io", "is not a stored resource"),
         ([key("k")], "*. secrets", "masked by earlier rule"),
         ([key("k", "x" * 33)], "secrets", "has 33 bytes"),
-        ([key("k"), key("k", "other")], "secrets", "a name of its own"),
-        ([key("a:b")], "secrets", r"'a:b' cannot name a key: .* without a colon.*keys\[0\]"),
-        ([key("clé")], "secrets", "'clé' cannot name a key: use 1 to 128 ASCII characters"),
+        ([key("k"), key("k", "other")], "secrets", "a unique name"),
+        ([key("a:b")], "secrets", r"'a:b' is not a valid key name: .* without a colon.*keys\[0\]"),
+        ([key("clé")], "secrets", "'clé' is not a valid key name: use 1 to 128 ASCII characters"),
         ([{"aesgcm": {"keys": [{"name": "k", "secret": "!"}]}}], "secrets", "base64"),
         ([{"kms": {}}], "secrets", "not supported"),
         ([key("k") | IDENTITY], "secrets", "exactly one"),

@@ -36,7 +36,7 @@ def pod(count):
 def test_a_product_of_lists_has_a_bound(kind, spec, most):
     async def story(w: World) -> None:
         await w.create(kind, "default", name="a", spec=spec(most))
-        with pytest.raises(ForbiddenError, match="and the most is"):
+        with pytest.raises(ForbiddenError, match="and the maximum is"):
             await w.create(kind, "default", name="b", spec=spec(most + 1))
 
     in_world(story)

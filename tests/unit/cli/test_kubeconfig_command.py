@@ -110,7 +110,7 @@ def test_a_locked_file_is_waited_for_but_not_for_ever(cluster: Path, config: Pat
     add_context(config, "dev", cluster, sleep=sleep)
     assert sum(waited) >= 2
     lock.touch()
-    with pytest.raises(ConfigError, match=r"config\.lock is there for 10 s"):
+    with pytest.raises(ConfigError, match=r"config\.lock has existed for 10 s"):
         remove_context(config, "dev", sleep=lambda _: None)
 
 

@@ -128,5 +128,7 @@ def test_a_machine_that_never_joined_is_told_to(machine: Machine) -> None:
 def test_parts_to_disable_may_have_the_names_of_k3s(tmp_path: Path) -> None:
     found = flags("--data-dir", tmp_path, "--disable=local-storage, coredns,", "--disable=overlay")
     assert found["disable"] == ("overlay", "dns", "local-path")
-    with pytest.raises(click.BadParameter, match="no part 'traefik'; the parts are: overlay, "):
+    with pytest.raises(
+        click.BadParameter, match="no component 'traefik'; the components are: overlay, "
+    ):
         flags("--data-dir", tmp_path, "--disable=traefik")

@@ -168,13 +168,17 @@ def test_an_exec_plugin(read, tmp_path):
     [
         ({"server": ""}, {}, "context 'x' names no cluster with a server"),
         ({}, {"auth-provider": {"name": "oidc"}}, "has auth-provider, which wherry does not"),
-        ({"certificate-authority-data": "é"}, {}, "certificate-authority-data .* is no base64"),
+        (
+            {"certificate-authority-data": "é"},
+            {},
+            "certificate-authority-data .* is not valid base64",
+        ),
         ({"insecure-skip-tls-verify": "maybe"}, {}, "is neither true nor false"),
         ({}, {"client-certificate": "c"}, "needs client-key"),
-        ({}, {"token": ["t"]}, "token is no string"),
+        ({}, {"token": ["t"]}, "token is not a string"),
         ({}, {"token": "a\nb"}, "the token has a line break"),
         ({}, {"tokenFile": "gone"}, "gone: No such file"),
-        ({}, "ann", "user is no mapping"),
+        ({}, "ann", "user is not a mapping"),
         ({}, {"as-groups": ["a"]}, "need a user to impersonate"),
         ({}, {"exec": {"apiVersion": V1}}, "exec needs a command"),
         ({}, {"exec": {"apiVersion": f"{V1}alpha1", "command": "c"}}, "needs the apiVersion"),
@@ -191,7 +195,7 @@ def test_errors_name_the_field(read, cluster, user, message):
     [
         ("a:\n\tb: c", "line 2: a tab"),
         ("- a", "expected a mapping with clusters"),
-        ("current-context: x\ncontexts: 3", "contexts is no list of mappings"),
+        ("current-context: x\ncontexts: 3", "contexts is not a list of mappings"),
     ],
 )
 def test_a_file_that_is_no_kubeconfig(tmp_path: Path, content, message):

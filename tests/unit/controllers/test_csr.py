@@ -115,7 +115,7 @@ def hosts(*more: str, name: str = "n1") -> Subject:
         # A node gets its own again, and its helpers', and no other node's.
         (N1, SUBJECT, {}, "Approved"),
         (N1, PROXY, {}, "Approved"),
-        (N1, node_subject("n2", "10.0.0.12"), {}, "system:node:n1 may not ask"),
+        (N1, node_subject("n2", "10.0.0.12"), {}, "system:node:n1 may not request"),
         # Nobody else is decided about here.
         (JOE, SUBJECT, {}, None),
         (ADMIN, SUBJECT, {}, None),
@@ -136,11 +136,11 @@ def hosts(*more: str, name: str = "n1") -> Subject:
         (JOINING, replace(HELPERS["dns"], groups=("system:nodes",)), {}, "is none, not system:no"),
         # Wrong name.
         (JOINING, Subject("kubernetes-admin"), {}, "'kubernetes-admin' is neither a node nor"),
-        (JOINING, Subject("system:kube-scheduler"), {}, "is neither a node nor a process of one"),
+        (JOINING, Subject("system:kube-scheduler"), {}, "is neither a node nor a node component"),
         (JOINING, Subject("system:apiserver", ("system:nodes",)), {}, "is neither a node nor"),
-        (JOINING, node_subject("", "10.0.0.11"), {}, "'' is no node name"),
-        (JOINING, node_subject("N1", "10.0.0.11"), {}, "'N1' is no node name"),
-        (JOINING, node_subject("a/b", "10.0.0.11"), {}, "is no node name"),
+        (JOINING, node_subject("", "10.0.0.11"), {}, "'' is not a valid node name"),
+        (JOINING, node_subject("N1", "10.0.0.11"), {}, "'N1' is not a valid node name"),
+        (JOINING, node_subject("a/b", "10.0.0.11"), {}, "is not a valid node name"),
         (JOINING, node_subject("kubernetes", "10.0.0.11"), {}, "expect an API server there"),
         (
             JOINING,
@@ -155,7 +155,7 @@ def hosts(*more: str, name: str = "n1") -> Subject:
         (JOINING, hosts("10.0.0.1"), {}, "node 'n1' may not serve at 10.0.0.1"),
         (JOINING, hosts("10.0.0.11", "10.96.0.1"), {}, "may not serve at 10.96.0.1"),
         (JOINING, hosts("224.0.0.1"), {}, "may not serve at 224.0.0.1"),
-        (JOINING, replace(PROXY, hosts=("n1",)), {}, "system:kube-proxy serves nobody"),
+        (JOINING, replace(PROXY, hosts=("n1",)), {}, "system:kube-proxy is only a client"),
         (JOINING, SUBJECT, {"pem": with_name(x509.RFC822Name("a@b.c"))}, "only DNS names and IP"),
         (
             JOINING,
@@ -508,7 +508,7 @@ def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("signer", "changes", "why"),
     [
-        (SERVING, {"client": True}, "usages client auth are not possible"),
+        (SERVING, {"client": True}, "usages client auth are not allowed"),
         (SERVING, {"server": False}, "must include 'server auth'"),
         (SERVING, {"hosts": ()}, "subjectAltName is required"),
         (SERVING, {"hosts": ("::ffff:10.0.0.1",)}, "expect an API server"),
@@ -520,7 +520,7 @@ def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
             for name in ("*", "m*", "*.*.svc", ".svc", "m1\0.test", "m1..")
         ),
         (KUBELET, {}, "subjectAltNames are not allowed"),
-        (KUBELET, {"hosts": (), "client": True}, "usages server auth are not possible"),
+        (KUBELET, {"hosts": (), "client": True}, "usages server auth are not allowed"),
     ],
 )
 def test_the_kubelet_signers_say_why_they_refuse(signer: str, changes: Any, why: str) -> None:

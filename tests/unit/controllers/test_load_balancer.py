@@ -183,7 +183,7 @@ async def test_a_pool_gives_each_address_once_and_none_of_a_node(c: Cluster) -> 
     assert (await c.shown("ssh"), await c.shown("c")) == ("192.0.2.3", "192.0.2.4")
     await c.patch(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2"})
     assert await c.shown("c") == "192.0.2.4"
-    assert "'192.0.2' is no IPv4 address" in await c.shown("b")
+    assert "'192.0.2' is not an IPv4 address" in await c.shown("b")
 
 
 @story
@@ -217,12 +217,12 @@ def test_the_forms_of_a_pool() -> None:
     ("key", "value", "why"),
     [
         ("adresses", "", "unknown key"),
-        ("addresses", "fd00::/120", "no IPv4 address"),
+        ("addresses", "fd00::/120", "not an IPv4 address"),
         ("addresses", "10.0.0.9-10.0.0.1", "ends before"),
         ("addresses", "10.0.0.0/8", "more than 4096"),
         ("addresses", "127.0.0.1", "cannot be announced"),
         ("defaultClass", "pool", "is not wherry.io/nodes"),
-        ("reservedPorts", "ssh", "no port number"),
+        ("reservedPorts", "ssh", "not a port number"),
     ],
 )
 def test_invalid_settings(key: str, value: str, why: str) -> None:

@@ -78,7 +78,7 @@ def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> 
         (TWO + "---\napiVersion: v1\nkind: Pod\n", "line 13: Pod: metadata.name is required"),
         (
             TWO + "---\napiVersion: v1\nkind: Pod\nmetadata: {name: 2, namespace: no}\n",
-            "line 13: Pod: metadata.name and metadata.namespace must be texts: put them in quotes",
+            "line 13: Pod: metadata.name and metadata.namespace must be strings: put them in quotes",
         ),
         ('{"kind": ' + "[" * 300 + "]" * 300 + "}", "line 1: exceeded max depth of 128"),
         ('{"kind": "\\ud83d"}', "line 1: found invalid Unicode character escape code"),

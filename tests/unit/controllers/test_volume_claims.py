@@ -203,7 +203,7 @@ def test_a_volume_that_names_a_claim_says_why_it_does_not_fit(fits: bool) -> Non
         ref = {key: meta[key] for key in ("namespace", "name", "uid")}
         await s.create(volume("v", claimRef=ref, volumeMode="Filesystem" if fits else "Block"))
         assert s.field(PVC, "status.phase") == {"c": "Bound" if fits else "Pending"}
-        assert ('Cannot bind PersistentVolume "v" to the claim' in s.said("c")) != fits
+        assert ('Cannot bind PersistentVolume "v" to the PVC' in s.said("c")) != fits
 
     play(told)
 

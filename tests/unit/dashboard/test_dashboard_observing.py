@@ -76,9 +76,9 @@ def test_an_election_is_told_step_by_step() -> None:
     states = [raft("a", 1), raft("", 1, "a"), raft("b", 2, "a"), raft("b", 2), raft("b", 2)]
     told = [[n.text for n in news(*pair)] for pair in zip([None, *states], states, strict=False)]
     assert told == [
-        ["a leads in term 1"],
-        ["a does not answer", "No member leads"],
-        ["b leads in term 2"],
+        ["a is the leader in term 1"],
+        ["a does not answer", "There is no leader"],
+        ["b is the leader in term 2"],
         ["a answers again"],
         [],
     ]

@@ -118,7 +118,7 @@ def test_a_query(name: str, wanted: Type, result: str) -> None:
         ("a.override", "forward . tls://192.0.2.1", "its names get SERVFAIL"),
         ("a.override", "forward . 192.0.2.1 {\nforce_tcp\n}", "option force_tcp of forward"),
         ("a.override", "rewrite name a 192.0.2.1", "192.0.2.1 is an address"),
-        ("a.override", "rewrite name regex ( b", "'(' is no regular expression"),
+        ("a.override", "rewrite name regex ( b", "'(' is not a valid regular expression"),
         ("a.override", "rewrite type AAAA A", "rewrite has no effect"),
         ("a.override", 'template IN A {\nanswer "a IN A {{ .Group.a }}"\n}', "a constant value"),
     ],

@@ -127,7 +127,7 @@ RUNNING = {"running": {"startedAt": AGO}}
         ),
         pytest.param(
             [pod(schedulingGates=[{"name": "example.com/quota"}]), node("a")],
-            "is not scheduled before its scheduling gates are removed: example.com/quota",
+            "is not scheduled until its scheduling gates are removed: example.com/quota",
             "find out which controller",
             id="gated",
         ),
@@ -168,7 +168,7 @@ RUNNING = {"running": {"startedAt": AGO}}
         ),
         pytest.param(
             [pod(on="a", status=crashed(137, "OOMKilled")), node("a")],
-            "is not ready on node a: container c is OOMKilled for using more than the node had left",
+            "is not ready on node a: container c is OOMKilled for using more than the node had available",
             "raise resources.limits.memory",
             id="out of memory",
         ),
@@ -214,7 +214,7 @@ RUNNING = {"running": {"startedAt": AGO}}
         ),
         pytest.param(
             [pod(on="a", status=container(RUNNING)), node("a", ready="Unknown")],
-            f"is on node a, which has not answered, and counts as lost since {AGO}",
+            f"is on node a, which has been unreachable since {AGO}",
             "start the node again",
             id="dead node",
         ),
@@ -349,10 +349,7 @@ def test_a_stateful_set_on_a_dead_node() -> None:
     stuck["metadata"]["deletionTimestamp"] = AGO
     db = {"metadata": {"name": "db"}, "spec": {"replicas": 1, "template": template()}, "status": {}}
     text = why(STATEFUL_SET, "db", of(STATEFUL_SET, db), stuck, node("a", ready="Unknown"))
-    assert (
-        "pod/db-0 is being deleted, but its node a has not answered, and counts as lost since"
-        in text
-    )
+    assert "pod/db-0 is being deleted, but its node a has been unreachable since" in text
     assert "if it is off for good, delete its Node.\n  kubectl delete node/a\n  Caution" in text
 
 
@@ -500,7 +497,7 @@ def test_a_pod_that_waits_for_a_volume_or_a_device() -> None:
     assert "there is no free PersistentVolume" in about(mounting, claims.claim("c"))
     chosen = {"annotations": {"volume.kubernetes.io/selected-node": "a"}}
     late = claims.claim("c", storageClassName="late", meta=chosen)
-    assert "until its claim c has a volume for node a" in about(
+    assert "until its PVC c has a volume for node a" in about(
         mounting, late, claims.storage_class()
     )
     using = pod(resourceClaims=claims.uses("c"))

@@ -117,7 +117,7 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
     "a small volume": (
         [claim(""), volume("v", storageClassName="", capacity={"storage": "1Mi"}) | FREE],
         "broken NoMatchingVolume",
-        "has 1Mi, while the claim asks for 1Gi",
+        "has 1Mi, while the PVC asks for 1Gi",
     ),
     "a volume of another class": (
         [claim(""), volume("v") | FREE],
@@ -235,7 +235,7 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
             ),
         ],
         "broken BackendNotReady",
-        "keeps the ingress controller out",
+        "blocks the ingress controller",
     ),
     "an accepted route": (
         [parent("Accepted", "True", "Accepted"), *BEHIND],

@@ -351,7 +351,7 @@ def test_a_daemon_set_names_the_taint_of_a_node_that_it_leaves_out() -> None:
         "status": {"desiredNumberScheduled": 1},
     }
     answer = why(DAEMON_SET, "agent", agent, tainted, o.owned(app(), "DaemonSet", "agent"))
-    assert "leaves out node b (its taint gpu:NoSchedule is not in tolerations)" in answer.cause
+    assert "skips node b (its taint gpu:NoSchedule is not in tolerations)" in answer.cause
 
 
 def test_the_telling_lines_are_errors_and_the_end() -> None:
@@ -727,7 +727,7 @@ def test_a_ready_pod_that_keeps_logging_errors_is_a_hint() -> None:
 def test_kubernetes_is_not_asked_for_what_only_wherry_has() -> None:
     server = Observed([DB, *o.served("db", DB)], {"version": "v1.34.3"})
     text = format_text(ask(SERVICE, "db", "shop", CachedReader(server)))
-    assert text.endswith("Not checked: where pods listen (Kubernetes does not tell).\n")
+    assert text.endswith("Not checked: where pods listen (Kubernetes does not report this).\n")
     assert all("/log?" in path for path in server.requests)
 
 

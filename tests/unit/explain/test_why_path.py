@@ -186,7 +186,13 @@ CASES: dict[str, tuple[list[Json], Ref | str, int | str, str, str]] = {
         "overlay NoRoute",
         "node b has no route",
     ),
-    "a dead node": ([o.node("b", "Unknown")], TO, 80, "overlay NodeNotReady", "has not answered"),
+    "a dead node": (
+        [o.node("b", "Unknown")],
+        TO,
+        80,
+        "overlay NodeNotReady",
+        "has been unreachable",
+    ),
     "deny all": (
         [policy("p")],
         TO,

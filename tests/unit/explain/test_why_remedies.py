@@ -113,5 +113,5 @@ def test_a_node_at_its_disk_limit_needs_more_nodes_or_a_larger_type() -> None:
     pending = pod("web", nodeSelector={"pool": "general"}, volumes=MOUNTS)
     answer = m.why([pending, holder, limit, *objects, *small_pool()])
     assert "max volume count" in answer.cause
-    assert answer.helps.startswith("add nodes, or use a type that takes more disks")
+    assert answer.helps.startswith("add nodes, or use an instance type that attaches more disks")
     assert "pool=" not in format_text(answer)

@@ -91,7 +91,7 @@ CASES: dict[str, tuple[list[Json], str, str, str]] = {
     "a certificate that a cloud may hold": ([ingress("web", ingressClassName="alb", tls=[{"secretName": "tls"}]) | ADDRESS, ALB, *BACKEND], "hint", "secret/tls", "kubectl"),
     "an autoscaler adds a node": ([PENDING, m.node("a"), added_node()], "waiting", "autoscaler reports TriggeredScaleUp", "kubectl"),
     "an autoscaler's node never came": ([PENDING, m.node("a"), added_node(2000)], "broken", "a node like a with the label pool=batch", "kubectl"),
-    "an autoscaler at its limit": ([PENDING, m.node("a"), added_node(300), m.event(PENDING, "NotTriggerScaleUp", "max node group size reached", normal=True)], "broken", "lift the limit", "kubectl"),
+    "an autoscaler at its limit": ([PENDING, m.node("a"), added_node(300), m.event(PENDING, "NotTriggerScaleUp", "max node group size reached", normal=True)], "broken", "raise the limit", "kubectl"),
     "a placeholder pod": ([pod("spare", priority=-10, nodeSelector={"pool": "batch"}), m.node("a")], "waiting", "may be meant to wait", "kubectl"),
     "a node that is not initialized": ([pod("web"), m.node("a", taints=[{"key": "node.cloudprovider.kubernetes.io/uninitialized", "effect": "NoSchedule"}])], "broken", "cloud controller manager", "toleration"),
     "a node that joins": ([m.with_meta(m.node("a", "False", providerID="aws:///i-1"), creationTimestamp=m.ago(40))], "waiting", "joined only 40 s ago", "kubectl"),

@@ -48,7 +48,7 @@ def test_which_containers_get_a_flag(flags: dict[str, object], word: str, parts:
     ("flags", "message"),
     [
         *(({"mount": (m,)}, "expected HOST_PATH") for m in ("a", "a:b", ":/b", "a:/b:z", "a:/b\n")),
-        *(({"mount": (f"a:{p}",)}, "need their own") for p in ("/", "//var/", "/x/../usr")),
+        *(({"mount": (f"a:{p}",)}, "already use") for p in ("/", "//var/", "/x/../usr")),
         ({"mount": ("a:/x", "b:/x@node")}, "/x of node-1 is given twice"),
         ({"mount": ("a:/x@node-2",)}, "no such machine"),
         ({"publish": ("81:1", "81:2")}, "given twice"),

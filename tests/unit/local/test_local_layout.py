@@ -66,7 +66,7 @@ def test_what_cannot_be_published(text: str) -> None:
     ("spec", "message"),
     [
         *(
-            (replace(ONE, name=n), "cannot name")
+            (replace(ONE, name=n), "is not a valid cluster name")
             for n in ("", "Dev", "a,b", "-x", "a" * 33, "node-1")
         ),
         (replace(ONE, name="dev-master"), None),

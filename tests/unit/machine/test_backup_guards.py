@@ -68,7 +68,7 @@ def test_a_half_restored_master_sends_no_nightly_archive(master: Path) -> None:
         pytest.fail("it would become the newest backup")
 
     (master / "restore.unfinished").touch()
-    with pytest.raises(ConfigError, match="'wherry restore' did not come to its end"):
+    with pytest.raises(ConfigError, match="'wherry restore' did not finish"):
         asyncio.run(archive(master, SystemClock(), send))
 
 

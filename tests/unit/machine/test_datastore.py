@@ -53,7 +53,7 @@ UP, DOWN = EtcdMember("a:1", "e1", members=2), EtcdMember("b:1", failure="refuse
         (Etcd([UP, UP]), Level.OK, "e1, e1"),
         (Etcd([UP]), Level.WARNING, "add the others"),
         (Etcd([UP, DOWN]), Level.WARNING, "b:1 does not answer"),
-        (Etcd([EtcdMember("a:1"), DOWN]), Level.CRITICAL, "no majority"),
+        (Etcd([EtcdMember("a:1"), DOWN]), Level.CRITICAL, "no quorum"),
         (Etcd([EtcdMember("a:1", members=1, alarms=["NOSPACE"])]), Level.CRITICAL, "NOSPACE"),
         (Etcd([UP, UP], ["a:1"]), Level.WARNING, "a node's certificate"),
     ],

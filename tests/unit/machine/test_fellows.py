@@ -31,7 +31,7 @@ def store(
         (REFUSED, VOTERS[0], ""),  # a clock, which has a problem of its own
         (store("m1", "b"), VOTERS[0], "its cluster id is b and not a"),
         (store("m1", "b"), None, "its cluster id is b and not a"),
-        (FOREIGN, VOTERS[0], "of another authority"),
+        (FOREIGN, VOTERS[0], "from another CA"),
         (SILENT, LEARNER, "wherry store member remove ab --socket '/my dir/store.sock'"),
     ],
 )

@@ -107,7 +107,7 @@ def test_a_new_authority_gets_new_leaves(tmp_path: Path) -> None:
 def test_an_empty_signing_key_is_named_and_kept(tmp_path: Path) -> None:
     start(tmp_path)
     (tmp_path / "pki/sa.key").write_bytes(b"")
-    with pytest.raises(ConfigError, match=r"pki/sa\.key is empty or damaged: bring it back"):
+    with pytest.raises(ConfigError, match=r"pki/sa\.key is empty or damaged: restore it"):
         start(tmp_path)
 
 

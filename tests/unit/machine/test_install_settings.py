@@ -219,7 +219,7 @@ def test_no_load_balancer_gets_an_add_ons_port(tmp_path):
 
 @pytest.mark.parametrize("text", ["http", "0", "70000", "80,81"])
 def test_what_is_no_port(text):
-    with pytest.raises(ValueError, match="is no port number"):
+    with pytest.raises(ValueError, match="is not a port number"):
         ports.parse_ports(text, "addon-x")
 
 

@@ -213,7 +213,7 @@ def test_a_token_that_is_not_known_any_more(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "address", "said"),
     [
-        ("N1", "", "'N1' is no node name"),
+        ("N1", "", "'N1' is not a valid node name"),
         ("kubernetes", "", "expect an API server there"),
         ("x" * 60, "", "more than"),
         ("n1", "10.0.0.2", "may not serve at 10.0.0.2"),

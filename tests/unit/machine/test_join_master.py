@@ -152,10 +152,10 @@ def test_clocks_may_be_minutes_apart(tmp_path: Path, minutes: int) -> None:
 @pytest.mark.parametrize(
     ("name", "address", "stores", "said"),
     [
-        ("M2", "", Stores(), "is no node name"),
+        ("M2", "", Stores(), "is not a valid node name"),
         ("m2", "192.0.2.1", Stores(), "does not have the address 192.0.2.1"),
         ("m1", "127.0.0.1", Stores(), "m1 is a master already, at 10.0.0.1"),
-        ("m2", "127.0.0.1", Stores(ONE, answering={"x"}), "the masters have no majority"),
+        ("m2", "127.0.0.1", Stores(ONE, answering={"x"}), "the masters have no quorum"),
     ],
 )
 def test_what_is_refused_leaves_a_directory_that_does_not_start(
@@ -182,7 +182,7 @@ def test_tokens_that_are_no_masters(tmp_path: Path) -> None:
         with pytest.raises(ConfigError, match="has no keys for the token abcdef"):
             await joining(cluster, directory, nodes).run(ROLES, "m2", M2.address)
         token = master_token(cluster)
-        with pytest.raises(ConfigError, match="does not open the masters' keys"):
+        with pytest.raises(ConfigError, match="does not decrypt the masters' keys"):
             await joining(cluster, directory, replace(token, key="0" * 64)).run(ROLES, "m2")
         with pytest.raises(ConfigError, match="has expired, or is not this cluster's"):
             await joining(cluster, directory, replace(token, secret="f" * 16)).run(ROLES, "m2")

@@ -85,8 +85,8 @@ def test_a_file_of_an_earlier_version_follows_unless_it_has_a_name(server: str, 
     [
         ("- a", "expected a mapping"),
         ("a: [", "line 1: "),
-        ("clusters: {a: b}", "line 1: clusters is no list of mappings"),
-        ("kind: Config\nusers: [a]", "line 2: users is no list of mappings"),
+        ("clusters: {a: b}", "line 1: clusters is not a list of mappings"),
+        ("kind: Config\nusers: [a]", "line 2: users is not a list of mappings"),
         ("\x01", "special characters are not allowed"),
     ],
 )

@@ -49,7 +49,7 @@ def test_a_directory_goes_through_the_stages(tmp_path):
         refuse_unusable(tmp_path)
     for stage, command in ((Stage.RESTORING, "restore"), (Stage.JOINING, "join")):
         begin(tmp_path, stage)
-        with pytest.raises(ConfigError, match=f"'wherry {command}' did not come to its end"):
+        with pytest.raises(ConfigError, match=f"'wherry {command}' did not finish"):
             refuse_unusable(tmp_path)
 
 

@@ -20,14 +20,14 @@ def test_what_was_sealed_is_opened_by_its_token() -> None:
     ("key", "token_id"), [(bytes(32), "abcdef"), (KEY, "fedcba")], ids=["key", "another's Secret"]
 )
 def test_another_token_opens_nothing(key: bytes, token_id: str) -> None:
-    with pytest.raises(ConfigError, match="does not open the masters' keys"):
+    with pytest.raises(ConfigError, match="does not decrypt the masters' keys"):
         unseal(seal(FILES, KEY, NONCE, "abcdef"), key, token_id)
 
 
 def test_damage_is_refused() -> None:
     sealed = seal(FILES, KEY, NONCE, "abcdef")
     for damaged in (b"", b"?", sealed[:-8], sealed[:20] + b"AAAA" + sealed[24:]):
-        with pytest.raises(ConfigError, match="does not open"):
+        with pytest.raises(ConfigError, match="does not decrypt"):
             unseal(damaged, KEY, "abcdef")
 
 

@@ -104,8 +104,8 @@ def test_names_and_addresses_of_masters_are_taken(host: Host, said: str) -> None
     [
         ([ONE], {"m1"}, M2, ""),
         ([ONE, TWO], {"m1", "m2"}, M3, ""),
-        ([ONE, TWO], {"m1"}, M3, "the masters have no majority: 1 of 2 answer, not m2 (10.0.0.2)"),
-        ([ONE, TWO], {"m1"}, M2, "the masters have no majority: 1 of 2 answer"),
+        ([ONE, TWO], {"m1"}, M3, "the masters have no quorum: 1 of 2 answer, not m2 (10.0.0.2)"),
+        ([ONE, TWO], {"m1"}, M2, "the masters have no quorum: 1 of 2 answer"),
         ([ONE, TWO, THREE], {"m1", "m3"}, M2, ""),  # its own disk is the one that was lost
         ([ONE, TWO, THREE], {"m1", "m3"}, Host("m4", "10.0.0.4"), "m2 (10.0.0.2) does not answer"),
         ([ONE, LEARNER], {"m1"}, M3, "m2 (10.0.0.2) does not answer"),

@@ -99,7 +99,7 @@ def test_a_master_gets_restic_only_with_the_add_on(tmp_path):
 
 @pytest.mark.parametrize("location", ["backups", "/", "s3:https://host", "sftp:-oX=y:/a", "b2:a"])
 def test_what_is_no_location(location):
-    with pytest.raises(ConfigError, match="is no location: write s3:"):
+    with pytest.raises(ConfigError, match="is not a valid location: write s3:"):
         parse_location(location)
 
 

@@ -87,9 +87,9 @@ def reports(*done: str, **problems: str) -> dict[str, Report]:
         ("a", reports("a"), "", GiveTurn("b")),
         ("removed", reports("a"), "", GiveTurn("b")),
         ("c", reports("a", "b", "c"), "", None),
-        ("b", reports("a"), "", "master b takes this step"),
+        ("b", reports("a"), "", "master b is running this step"),
         ("a", reports("a"), "c", "master c is down"),
-        ("b", reports("a"), "b", "master b takes this step"),
+        ("b", reports("a"), "b", "master b is running this step"),
         ("b", reports("a", b="the disk is full"), "", "master b: the disk is full"),
     ],
 )

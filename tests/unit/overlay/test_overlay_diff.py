@@ -120,10 +120,10 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
     ("backend", "peer", "why"),
     [
         ("host-gw", lease(2, backend="host-gw", ip="203.0.113.2"), "layer 2"),
-        ("vxlan", lease(2, backend="host-gw"), "backend is 'host-gw', ours 'vxlan'"),
-        ("vxlan", lease(2, vni=7), "VNI is 7, ours 1"),
-        ("vxlan", lease(2, ip="nonsense"), "'nonsense' is no IPv4 address"),
-        ("vxlan", lease(2, ip="192.0.2.100"), "is our own"),
+        ("vxlan", lease(2, backend="host-gw"), "backend is 'host-gw', this node's 'vxlan'"),
+        ("vxlan", lease(2, vni=7), "VNI is 7, this node's 1"),
+        ("vxlan", lease(2, ip="nonsense"), "'nonsense' is not an IPv4 address"),
+        ("vxlan", lease(2, ip="192.0.2.100"), "is this node's own"),
         ("host-gw", lease(2, backend="host-gw", ip="192.0.2.127"), "not the address of a host"),
         ("vxlan", lease(4, mac=3), "belongs to the host 192.0.2.3"),
         ("vxlan", named("192.0.2.0-24"), "not a part of the pod network"),
@@ -136,12 +136,12 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
             replace(
                 lease(4, backend="wireguard"), backend_data=BackendData(public_key="A=\n[Peer]")
             ),
-            "no WireGuard peer",
+            "not a valid WireGuard peer",
         ),
         (
             "vxlan",
             SubnetLease(metadata=ObjectMeta(name="x"), public_ip="192.0.2.9", backend_type="vxlan"),
-            "name is no subnet",
+            "name is not an IPv4 subnet",
         ),
         (
             "vxlan",
@@ -150,7 +150,7 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
                 public_ip="192.0.2.9",
                 backend_type="vxlan",
             ),
-            "no hardware address",
+            "not a MAC address",
         ),
     ],
 )

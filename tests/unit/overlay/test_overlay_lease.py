@@ -161,7 +161,7 @@ def test_default_network_is_flannels() -> None:
     [
         (NetworkConfig(network="10.244.0.1/16"), "Network: .* host bits"),
         (NetworkConfig(network="10.244.0.0/24"), "SubnetLen must be 25 to 30"),
-        (NetworkConfig(subnet_min="10.245.0.0"), "SubnetMin 10.245.0.0 is no subnet"),
+        (NetworkConfig(subnet_min="10.245.0.0"), "SubnetMin 10.245.0.0 is not a subnet"),
         (NetworkConfig(subnet_max="x"), "SubnetMax"),
         (NetworkConfig(backend=Backend(type="udp")), "vxlan or host-gw or wireguard, not 'udp'"),
     ],

@@ -66,7 +66,7 @@ def test_the_container(keys, field, value):
     ("keys", "refusal"),
     [
         ({"image": None, "build": {"context": "/p"}}, "build: nodes build no images"),
-        ({"image": "postgres:"}, "image: 'postgres:' is no image name"),
+        ({"image": "postgres:"}, "image: 'postgres:' is not a valid image name"),
         (bind("/var/run/docker.sock"), "volumes[0]: /var/run/docker.sock is Docker's socket"),
         (bind("/p/gone.yaml"), "volumes[0]: the file ./gone.yaml does not exist"),
         (bind("/p/big"), "volumes[0]: ./big is too large"),
@@ -192,7 +192,7 @@ def test_every_name_leads_to_its_service():
         ["d.b.s.svc.", "my-db.s.svc."],
         ["tasks.a.s.svc.", "a.s.svc."],
     ]
-    assert "services.a.hostname: the name store is taken, and does not lead to a" in stack.notes
+    assert "services.a.hostname: the name store is taken, and does not resolve to a" in stack.notes
 
 
 def test_an_alias_cannot_write_directives():
@@ -345,7 +345,7 @@ def test_restart_decides_the_kind(keys, kind, policy, retries):
     made = workload(stack)
     assert made["kind"] == kind
     assert (pod(stack).get("restartPolicy"), made["spec"].get("backoffLimit")) == (policy, retries)
-    told = any("taken for a server" in note for note in stack.notes)
+    told = any("treated as a server" in note for note in stack.notes)
     assert told == (kind == "Deployment" and keys.get("restart") == "on-failure")
 
 
@@ -382,7 +382,7 @@ def test_every_user_may_listen_on_low_ports(keys, values):
 
 def test_a_sysctl_of_the_whole_node_is_refused():
     (only,) = stack_of({"a": {"sysctls": {"vm.max_map_count": "1"}}}).refusals
-    assert "vm.max_map_count holds for a whole node" in only
+    assert "vm.max_map_count applies to a whole node" in only
 
 
 @pytest.mark.parametrize(
@@ -454,7 +454,7 @@ def test_a_service_in_anothers_network_is_a_container_of_its_pod(mode, condition
     ("services", "reason"),
     [
         ({"a": {"network_mode": "container:other"}}, "add its service to the file"),
-        ({"a": {"network_mode": "service:b", "restart": "no"}, "b": {}}, "a pod of its own"),
+        ({"a": {"network_mode": "service:b", "restart": "no"}, "b": {}}, "its own pod"),
         ({"a": {"network_mode": "service:b"}, "b": {"restart": "no"}}, "restart: always"),
         (
             {

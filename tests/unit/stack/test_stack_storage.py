@@ -32,10 +32,10 @@ def mounts(*entries):
 @pytest.mark.parametrize(
     ("before", "after", "line"),
     [
-        (["/p/data:/t"], ["/srv:/t"], "/t is the claim data-"),
+        (["/p/data:/t"], ["/srv:/t"], "/t is the PVC data-"),
         (["/p/data:/t"], [], "would be a folder of the image"),
-        (["/p/data:/t"], ["/p/data:/t", "/srv:/t/sub"], "/t/sub is sub in the claim data-"),
-        (["/p/data:/t", "/srv:/u"], ["/p/data:/u", "/srv:/t"], "/t is the claim data-"),
+        (["/p/data:/t"], ["/p/data:/t", "/srv:/t/sub"], "/t/sub is sub in the PVC data-"),
+        (["/p/data:/t", "/srv:/u"], ["/p/data:/u", "/srv:/t"], "/t is the PVC data-"),
         (["/p/conf:/t"], ["/p/conf:/t:ro"], "would be a copy of files"),
         (["/p/data:/t"], ["/p/data:/moved"], ""),
         (["/p/data:/t"], ["/p/data:/t/:ro", "/srv:/u"], ""),
@@ -61,9 +61,7 @@ def test_a_removed_stack_does_not_leave_its_data_behind(grown):
     small = stack_of({"db": bind("/p/data/db")})
     large = stack_of({"db": bind("/p/data/db"), "backup": bind("/p/data", read_only=True)})
     old, new = (small, large) if grown else (large, small)
-    assert problems(old, new, removed=True)[0].startswith(
-        "service db: /t would be in the new claim"
-    )
+    assert problems(old, new, removed=True)[0].startswith("service db: /t would be in the new PVC")
     assert problems(old, new, "db", removed=True) == problems(old, new, "db") == []
     assert problems(old, old, removed=True) == []
 

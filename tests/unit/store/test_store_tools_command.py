@@ -93,7 +93,7 @@ def test_recover_asks_first(tmp_path: Path) -> None:
     assert accepted.exit_code == 0
     assert "wherry store rejoin --name NAME" in accepted.output
     assert len(list(tmp_path.glob("d.before-recovery-*"))) == 1
-    assert "a majority: start them" in run("recover", "--data-dir", tmp_path / "d").output
+    assert "a quorum: start them" in run("recover", "--data-dir", tmp_path / "d").output
 
 
 def test_recover_finishes_what_was_killed(tmp_path: Path) -> None:
@@ -115,12 +115,14 @@ def test_recover_uses_the_reports_of_other_machines(tmp_path: Path) -> None:
     flags = ("--data-dir", tmp_path / "here", "--report", report, "--yes")
     assert "the best survivor is b" in refused(run("recover", *flags))
     report.write_text("{}")
-    assert "is no report of a survivor" in refused(run("recover", *flags))
+    assert "is not a survivor's report" in refused(run("recover", *flags))
 
 
 def test_recover_needs_to_know_where_members_listen(tmp_path: Path) -> None:
     write_member(tmp_path / "d")
-    assert "say --initial-cluster" in refused(run("recover", "--data-dir", tmp_path / "d", "--yes"))
+    assert "give --initial-cluster" in refused(
+        run("recover", "--data-dir", tmp_path / "d", "--yes")
+    )
 
 
 def test_a_damaged_survivor_is_not_used_but_its_snapshot_may_be(tmp_path: Path) -> None:
@@ -158,4 +160,4 @@ def test_a_restore_never_has_the_id_of_its_snapshot_and_renews_that_of_the_clien
 def test_rejoin_does_not_drop_tls_for_a_missing_flag(tmp_path: Path) -> None:
     (ca := tmp_path / "ca.crt").touch()
     flags = ("--name=a", f"--data-dir={tmp_path}/d", "--initial-cluster=a=127.0.0.1:1")
-    assert "belong together" in refused(run("rejoin", *flags, "--ca-file", ca))
+    assert "must be given together" in refused(run("rejoin", *flags, "--ca-file", ca))

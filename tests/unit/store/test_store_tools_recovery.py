@@ -61,7 +61,7 @@ def test_what_is_lost_is_said() -> None:
     said = choose([survivor("a", (3, 10), committed=8)])
     assert "entries up to 8 are known to have been committed: kept" in said.warnings
     assert "2 entries after that may or may not have been acknowledged: kept" in said.warnings
-    assert any("nobody can say" in warning for warning in said.warnings)
+    assert any("if any, is unknown" in warning for warning in said.warnings)
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,10 @@ def test_what_is_lost_is_said() -> None:
     [
         ([], "no survivor"),
         ([survivor("a", (1, 1), damage=("x.wal offset 7: bad",))], "x.wal offset 7: bad"),
-        ([survivor("a", (1, 1)), survivor("b", (1, 1), cluster="other")], "not of one cluster"),
+        (
+            [survivor("a", (1, 1)), survivor("b", (1, 1), cluster="other")],
+            "the survivors belong to different clusters",
+        ),
         ([survivor("a", (1, 1)), survivor("a", (1, 2))], "given twice"),
     ],
 )

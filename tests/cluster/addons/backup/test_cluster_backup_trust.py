@@ -50,7 +50,7 @@ def test_a_set_is_saved_in_one_stop_and_restored_to_one_moment(volume: Backups) 
         data, wal = ((volume.path(name) / "starts").read_text() for name in ("data", "wal"))
         return data.splitlines(), wal.splitlines()
 
-    assert "claim data" in volume("backup", "wal")
+    assert "PVC data" in volume("backup", "wal")
     first = volume("backups", "data").splitlines()[1].split()[0]
     volume.pod()
     volume("backup", "data")
@@ -252,7 +252,9 @@ def test_two_dumps_that_hang_hold_up_no_other_namespace(volume: Backups) -> None
                 "spec": spec,
             }
         )
-    until(lambda: "waiting for a place" in greedy.kubectl("get", "backuptask", "c"), "the reason")
+    until(
+        lambda: "waiting for a free slot" in greedy.kubectl("get", "backuptask", "c"), "the reason"
+    )
     volume("backup", "data")
     greedy.kubectl("delete", "namespace", greedy.kubectl.namespace)
 

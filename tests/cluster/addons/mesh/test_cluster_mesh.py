@@ -396,7 +396,7 @@ def test_no_container_starts_without_the_rules_also_under_a_new_agent(mesh: Mesh
     held["metadata"]["annotations"] = {excluded: "many"}
     events = ("get", "events", "--field-selector=involvedObject.name=held")
     with applied(mesh.tools, held):
-        until(lambda: "'many' is no port" in mesh.tools(*events), "a sandbox without rules")
+        until(lambda: "'many' is not a port" in mesh.tools(*events), "a sandbox without rules")
         mesh.lab("kill", "node-1", "agent")
         assert "Started" not in mesh.tools(*events)
         mesh.tools("annotate", "pod", "held", "--overwrite", f"{excluded}=25")

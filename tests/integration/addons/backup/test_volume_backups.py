@@ -98,8 +98,8 @@ def test_status_and_why_follow_what_breaks(cluster: HollowCluster, tmp_path: Pat
     wanted = size | {"resources": {"requests": {"storage": "1Gi"}}}
     cluster.ask("/api/v1/persistentvolumes", method="POST", body=volume)
     cluster.ask(CLAIMS, method="POST", body={"metadata": {"name": "disk"}, "spec": wanted})
-    named = "has no backup: its files are not covered"
-    until(lambda: f"claim default/disk {named}" in status(), "the claim's name")
+    named = "has no backup: its files are not backed up"
+    until(lambda: f"PVC default/disk {named}" in status(), "the claim's name")
     assert f"persistentvolumeclaim/disk {named}" in wherry("why", config)
     assert "CSI driver d.example.com" in wherry("volume", "backup", "disk", config)
     editor = [{"kind": "User", "name": "ann"}]

@@ -174,7 +174,7 @@ def test_the_hosts_of_a_namespace_are_bounded():
     many = msgspec.convert(yaml.safe_load(ASKS) | {"spec": {"tls": entries}}, Ingress)
     found, (warning,) = wishes([many], [])
     assert len(found) == 500
-    assert warning.message.startswith("spec.tls[500] is left out")
+    assert warning.message.startswith("spec.tls[500] is skipped")
 
 
 def test_the_most_specific_solver_for_all_hosts_is_taken():
@@ -199,15 +199,15 @@ WEBHOOK = (
     ("given", "said"),
     [
         ({"skipTLSVerify": True}, "skipTLSVerify"),
-        ({"email": "../../a@b"}, "no mail address"),
-        ({"server": "http://ca.test"}, "no https"),
+        ({"email": "../../a@b"}, "not an email address"),
+        ({"server": "http://ca.test"}, "not an https"),
         ({"privateKeySecretRef": {"name": "dns", "key": "t"}}, "no RSA or ECDSA key"),
         ({"privateKeySecretRef": {"name": "x"}, "disableAccountKeyGeneration": True}, "no Secret"),
-        ({"solvers": "{dns01: {azureDNS: {}}}"}, "azureDNS is not served"),
-        ({"solvers": "{dns01: {cnameStrategy: Follow}}"}, "does not serve"),
-        ({"solvers": "{http01: {ingress: {podTemplate: {}}}}"}, "podTemplate is not served"),
-        ({"solvers": WEBHOOK % ("exec", "dns")}, "exec needs a program"),
-        ({"solvers": WEBHOOK % ("ovh", "f")}, "A_FILE is refused"),
+        ({"solvers": "{dns01: {azureDNS: {}}}"}, "azureDNS is not supported"),
+        ({"solvers": "{dns01: {cnameStrategy: Follow}}"}, "does not support"),
+        ({"solvers": "{http01: {ingress: {podTemplate: {}}}}"}, "podTemplate is not supported"),
+        ({"solvers": WEBHOOK % ("exec", "dns")}, "exec runs a program"),
+        ({"solvers": WEBHOOK % ("ovh", "f")}, "A_FILE is not allowed"),
     ],
 )
 def test_an_issuer_is_refused(given, said):

@@ -172,7 +172,7 @@ def test_only_a_volumes_own_node_gets_it_refilled() -> None:
 def test_a_claim_that_is_not_covered_is_named_until_it_is_left_out() -> None:
     said = changes(world(None, CSI))
     assert "of the CSI driver disks.example.com" in said[backup.UNCOVERED]
-    assert "not covered" in backup.concern(world(said, CSI, age_h=0).claims["ns/db"], NIGHT)
+    assert "not backed up" in backup.concern(world(said, CSI, age_h=0).claims["ns/db"], NIGHT)
     assert changes(world(said, CSI)) == {}
     assert changes(world(said | {backup.INCLUDE: "false"}, CSI)) == {backup.UNCOVERED: None}
     assert changes(world({backup.PROBLEM: "restic has failed"})) == {}

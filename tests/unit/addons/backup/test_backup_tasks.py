@@ -184,7 +184,7 @@ def test_a_claim_that_is_being_deleted_is_not_restored() -> None:
 
 
 @pytest.mark.parametrize(
-    ("exit_code", "problem"), [(0, ""), (UNREADABLE, "is incomplete"), (1, "has ended with 1")]
+    ("exit_code", "problem"), [(0, ""), (UNREADABLE, "is incomplete"), (1, "exited with 1")]
 )
 def test_only_a_whole_copy_gets_the_record_of_a_complete_run(exit_code: int, problem: str) -> None:
     async def story(c: Cluster) -> None:
@@ -208,7 +208,7 @@ def test_a_claim_with_nothing_to_save_gets_no_backup() -> None:
             await save(await c.work("Backup"))
         await c.bind()
         await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
-        with pytest.raises(TaskError, match=f"nothing to save: the claim has {backup.INCLUDE}"):
+        with pytest.raises(TaskError, match=f"nothing to save: the PVC has {backup.INCLUDE}"):
             await save(await c.work("Backup"))
         assert (c.steps, c.repository.saved) == ([], [])
 
@@ -217,7 +217,7 @@ def test_a_claim_with_nothing_to_save_gets_no_backup() -> None:
 
 @pytest.mark.parametrize(
     ("output", "exit_code", "problem"),
-    [(b"", 0, "has written nothing"), (b"half of the rows", 2, "exit code 2: no space")],
+    [(b"", 0, "produced no output"), (b"half of the rows", 2, "exit code 2: no space")],
 )
 def test_a_dump_that_is_empty_or_fails_is_no_backup_and_the_files_are_still_saved(
     monkeypatch: pytest.MonkeyPatch, output: bytes, exit_code: int, problem: str
@@ -301,7 +301,7 @@ def test_a_dump_has_a_size_limit_that_only_an_administrator_sets(
         await c.patch_claim(spec={"resources": {"requests": {"storage": "1Mi"}}})
         with pytest.raises(TaskError, match=f"larger than 10.0 MiB.*{backup.MAX_DUMP}"):
             await save(await c.work("Backup"))
-        for limit, problem in (("much", "is no size"), ("11Mi\n", "")):
+        for limit, problem in (("much", "is not a size"), ("11Mi\n", "")):
             notes = {"metadata": {"annotations": {backup.MAX_DUMP: limit}}}
             await c.api.patch(NAMESPACE, "default", orjson.dumps(notes))
             with pytest.raises(TaskError, match=problem) if problem else contextlib.nullcontext():

@@ -25,7 +25,7 @@ def has(**conditions):
         (kinds.DEPLOYMENT, {"replicas": 0}, {"observedGeneration": 2}, ""),
         (kinds.DEPLOYMENT, TWO, {**UP, "observedGeneration": 1}, "waits for its controller"),
         (kinds.DEPLOYMENT, TWO, {**UP, "updatedReplicas": 1}, "1 of 2 pods updated"),
-        (kinds.DEPLOYMENT, TWO, {**UP, "replicas": 3}, "has not ended its rollout"),
+        (kinds.DEPLOYMENT, TWO, {**UP, "replicas": 3}, "has not finished its rollout"),
         (kinds.DEPLOYMENT, TWO, ROLLED, "0 of 2 pods available"),
         (kinds.STATEFUL_SET, TWO, UP, ""),
         (kinds.STATEFUL_SET, TWO, {**UP, "updatedReplicas": 1}, "1 of 2 pods updated"),

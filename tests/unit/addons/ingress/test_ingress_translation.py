@@ -187,7 +187,7 @@ def test_a_client_cannot_tell_the_auth_server_another_request() -> None:
 def test_a_client_cannot_choose_the_auth_server_by_its_host_header(host: str) -> None:
     result = translated({"auth-url": "https://$host/auth"}, host)
     assert result.rules[0].action.status == 503
-    assert "$host needs rules with a host that is no wildcard" in result.warnings[0][1]
+    assert "$host needs rules with a host that is not a wildcard" in result.warnings[0][1]
 
 
 @pytest.mark.parametrize(("scheme", "port"), [("http", 80), ("https", 443)])

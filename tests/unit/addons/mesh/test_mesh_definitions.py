@@ -92,4 +92,4 @@ def test_the_add_on_stands_back_where_istio_is_applied_over_it(caplog):
             assert "MeshStandsBack" in [each["reason"] for each in await w.objects(kinds.EVENT)]
 
     in_world(run)
-    assert "the add-on mesh stands back" in caplog.text
+    assert "the add-on mesh is inactive" in caplog.text

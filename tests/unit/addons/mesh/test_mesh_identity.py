@@ -155,7 +155,7 @@ def test_a_refusal_reaches_the_pod(tmp_path):
     async def run(w):
         await prepare(w)
         async with running(leader(w)), agent(w, tmp_path) as node:
-            with pytest.raises(MountError, match=r"Denied .* takes no userAnnotations"):
+            with pytest.raises(MountError, match=r"Denied .* does not accept userAnnotations"):
                 await node.files(await pod_with(w, certificate(userAnnotations={"a.b/c": "d"})))
             assert await reasons(w, "default") == ["CertificateNotIssued"]
 

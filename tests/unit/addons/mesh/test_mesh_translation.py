@@ -155,7 +155,7 @@ def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, ex
         ([obj("AuthorizationPolicy", "a", metadata={"annotations": {"istio.io/dry-run": "true"}})], "DryRun", "not enforced"),
         ([BARE, obj("PeerAuthentication", "a", STRICT)], "PodsWithoutSidecar", "web-bare"),
         ([obj("PeerAuthentication", name, STRICT) for name in "ab"], "Conflicted", "PeerAuthentication a"),
-        ([obj("PeerAuthentication", name, f"{{{FOR_V1}, {mode}}}") for name, mode in (("a", OPEN), ("b", STRICT))], "Conflicted", "a holds instead for pod web-v1"),
+        ([obj("PeerAuthentication", name, f"{{{FOR_V1}, {mode}}}") for name, mode in (("a", OPEN), ("b", STRICT))], "Conflicted", "a applies instead to pod web-v1"),
         ([obj("AuthorizationPolicy", "a", "action: DENY")], "Invalid", "has no effect"),
         ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: web*}}")], "Invalid", "has no effect"),
         ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: wep}}")], "NoMatchingPods", "no pod"),

@@ -29,7 +29,7 @@ def test_a_token_survives_line_breaks_and_no_other_damage() -> None:
             text[:at] + "BC"[text[at] == "B"] + text[at + 1 :],
             text[:at] + "é",
         ):
-            with pytest.raises(ConfigError, match=r"no token|damaged"):
+            with pytest.raises(ConfigError, match=r"not a token|damaged"):
                 parse(damaged)
 
 
