@@ -132,7 +132,7 @@ class Report:
         """
         said = self._findings(databases=False)
         said += [
-            f"pod {pod.metadata.key} has {COMMAND} and no claim, so the command is not run"
+            f"pod {pod.metadata.key} has {COMMAND} and no PVC, so the command is not run"
             for pod in self.pods.values()
             if COMMAND in pod.metadata.annotations and pod.active and not pod.claim_keys
         ]
@@ -144,7 +144,7 @@ class Report:
 
     def _findings(self, *, databases: bool) -> list[str]:
         return [
-            f"claim {key} {each.cause}"
+            f"PVC {key} {each.cause}"
             + ("" if each.reason == "NoRecentBackup" else f"; {each.remedy}")
             for key, claim in sorted(self.claims.items.items())
             for each in backup.findings(claim, self._clock.now())
@@ -311,7 +311,7 @@ class Controller:
 
     async def _save_all(self, work: Work, after: list[Action]) -> str:
         if work.namespace != NAMESPACE:
-            raise TaskError(f"only a task in {NAMESPACE} saves everything: name a claim")
+            raise TaskError(f"only a task in {NAMESPACE} saves everything: name a PVC")
         keys, failed, world = [], [], self._world()
         claims = world.to_save()
         for claim in world.one_of_each_set(claims):
@@ -323,7 +323,7 @@ class Controller:
                     await self._api.create(BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 keys.append((meta.namespace, name))
             except ForbiddenError as error:  # such as a quota
-                failed.append(f"claim {meta.key}: {error}")
+                failed.append(f"PVC {meta.key}: {error}")
         for number, (namespace, name) in enumerate(keys, 1):
             await work.tell(f"waiting for task {number} of {len(keys)}")
             while True:
@@ -333,7 +333,7 @@ class Controller:
                 await asyncio.sleep(1)
             work.warnings += task.status.warnings
             if task.status.phase == "Failed":
-                failed.append(f"claim {namespace}/{task.spec.claim}: {task.status.message}")
+                failed.append(f"PVC {namespace}/{task.spec.claim}: {task.status.message}")
         await work.tell("saving the masters' archive")
         failure, record = await self._run_job("archive")
         after.append(record)
@@ -341,7 +341,7 @@ class Controller:
             failed.append(f"{jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))
-        return f"saved {len(claims)} claim(s) and the masters' archive"
+        return f"saved {len(claims)} PVC(s) and the masters' archive"
 
     async def _job(self, job: jobs.Job) -> Result:
         return Result([(await self._run_job(job))[1]], again_s=0)

@@ -65,7 +65,7 @@ async def _volumes(session: Session) -> None:
 
 def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> None:
     if not volumes:
-        state("storage", "No claims")
+        state("storage", "No PVCs")
         return
     worst_first = sorted(volumes, key=lambda volume: not volume.concern)
     head = (
@@ -84,7 +84,8 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
         text(f"{len(volumes) - MAX_ROWS} more: choose a namespace.", "w-more w-muted")
     if not backups:
         text(
-            "Nothing saves these volumes: start the masters with --enable backup.", "w-more w-muted"
+            "Nothing backs up these volumes: start the masters with --enable backup.",
+            "w-more w-muted",
         )
 
 
