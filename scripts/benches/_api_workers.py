@@ -17,7 +17,7 @@ from _api_load import CONFIG_MAPS, ROUNDS, ask, config_map
 from _api_server import LOCALHOST, Servers
 from _report import Report
 
-from wherry.http.client import read_head
+from wherry.http.client import parse_response_head
 
 _GET = f"GET {CONFIG_MAPS}/cm-0 HTTP/1.1\r\nHost: bench\r\nAccept: */*\r\n\r\n".encode()
 _CONNECTIONS = 32  # of each process of the load
@@ -42,7 +42,7 @@ class _Getter(asyncio.Protocol):
         self._received += len(data)
         if not self._length:
             head = data.index(b"\r\n\r\n") + 4
-            status, headers = read_head(data[:head])
+            status, headers = parse_response_head(data[:head])
             if status != 200:
                 raise SystemExit(f"GET answered {status}")
             self._length = head + int(dict(headers)["Content-Length"])

@@ -10,7 +10,7 @@ from lablib.names import Host
 from lablib.processes import Processes
 from lablib.waiting import until
 from support.programs import CONDA_FORGE
-from wherry.agent.probe.dial import inside
+from wherry.agent.probe.dial import in_network_namespace
 
 PROGRAM = CONDA_FORGE.parents[1] / "coredns" / "bin" / "coredns"
 PORT = 1053
@@ -56,7 +56,7 @@ def start(layout: Layout, host: Host) -> None:
 
 
 def _resolves_service(netns: Path) -> bool:
-    with inside(str(netns)):
+    with in_network_namespace(str(netns)):
         client = socket.socket(type=socket.SOCK_DGRAM)
     with client:
         client.settimeout(1)

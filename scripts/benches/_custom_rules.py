@@ -4,7 +4,7 @@ import statistics
 import time
 from typing import Any
 
-from wherry.kinds.custom.rows import served_rows
+from wherry.kinds.custom.rows import served_resources
 
 RULES = (
     "self.min <= self.replicas + {}",
@@ -34,7 +34,7 @@ def rate() -> float:
         "conversion": {},
         "versions": [version | {"schema": {"openAPIV3Schema": _object(spec=spec)}}],
     }
-    [row] = served_rows({"metadata": {"uid": "1"}, "spec": definition, "status": {}})
+    [row] = served_resources({"metadata": {"uid": "1"}, "spec": definition, "status": {}})
     values = {"min": 1, "replicas": 2, "mode": "a", "image": "registry/app", "name": "web"}
     obj = {"spec": values | {"ports": [{"port": port} for port in (80, 443, 8080)]}}
     if len(row.strategy.validate_create({"spec": obj["spec"] | {"name": "Web"}})) != 4:

@@ -26,7 +26,7 @@ from lablib.live import Live
 from lablib.names import Host, Role
 from lablib.processes import Processes
 from lablib.waiting import until
-from wherry.agent.probe.dial import inside
+from wherry.agent.probe.dial import in_network_namespace
 from wherry.api import kinds
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
@@ -146,7 +146,7 @@ class Node:
     async def _get(self, address: str) -> bytes:
         """Ask from the node itself. A Service without endpoints may drop the packet."""
         loop, answer = asyncio.get_running_loop(), b""
-        with inside(self._netns):
+        with in_network_namespace(self._netns):
             asking = socket.socket()
         with asking:
             asking.setblocking(False)  # noqa: FBT003

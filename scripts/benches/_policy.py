@@ -20,9 +20,17 @@ from support.network.overlay_hosts import pod_network
 from wherry.api.objects import ObjectMeta
 from wherry.host.nft import NftCommand
 from wherry.host.policy_request import PodIdentity
-from wherry.proxy.policy.isolation import isolate
-from wherry.proxy.policy.render import Table, diff, render
-from wherry.proxy.policy.views import IpBlock, NetworkPolicy, Peer, PolicySpec, Port, Rule, Snapshot
+from wherry.proxy.policy.isolation import isolated_groups
+from wherry.proxy.policy.render import PolicyTable, diff, render
+from wherry.proxy.policy.views import (
+    IpBlock,
+    NetworkPolicy,
+    Peer,
+    PolicyRule,
+    PolicySnapshot,
+    PolicySpec,
+    Port,
+)
 
 PORT: Final = 20_000
 BATCH: Final = 100
@@ -42,7 +50,7 @@ async def measure(report: Report, *, small: bool) -> None:
                 pairs.append((client, stack.enter_context(listener)))
             client, address = pairs[0][0], pairs[0][1].getsockname()[0]
             snapshot, began = _snapshot(count, client.address, address), time.perf_counter()
-            script = diff(render(isolate(snapshot, "node", ())), Table())
+            script = diff(render(isolated_groups(snapshot, "node", ())), PolicyTable())
             await NftCommand(made.hosts[0].thread).apply(script)
             report.add(f"{count:,} policy rules: full sync", time.perf_counter() - began, "s")
             if await client.ask(address, PORT - 1, 0.2) != "TimeoutError":
@@ -52,10 +60,10 @@ async def measure(report: Report, *, small: bool) -> None:
     report.add(f"a connection with {count:,} policy rules", with_s / without_s, "x", "<= 1.05")
 
 
-def _snapshot(count: int, client: str, server: str) -> Snapshot:
+def _snapshot(count: int, client: str, server: str) -> PolicySnapshot:
     peers = [*(f"10.1.{n // 250}.{n % 250}" for n in range(count - 1)), client]
     rules = [
-        Rule(ports=[Port(port=port)], sources=[Peer(ip_block=IpBlock(f"{peer}/32"))])
+        PolicyRule(ports=[Port(port=port)], sources=[Peer(ip_block=IpBlock(f"{peer}/32"))])
         for port, peer in enumerate(peers, PORT - count + 1)
     ]
     policies = [
@@ -64,7 +72,7 @@ def _snapshot(count: int, client: str, server: str) -> Snapshot:
         )
         for n in range(0, count, 10)
     ]
-    return Snapshot(policies, pods=[PodIdentity("x", "server", "node", {}, (server,))])
+    return PolicySnapshot(policies, pods=[PodIdentity("x", "server", "node", {}, (server,))])
 
 
 async def _medians(pairs: list[tuple[Place, socket.socket]], rounds: int) -> list[float]:

@@ -55,7 +55,7 @@ def fill(client: Client, pods: int) -> None:
 
 def pids_of(directory: Path) -> dict[str, int]:
     """Return the processes of `wherry up`, by who listens on their health ports."""
-    holder, pids = lock.holder(directory), {}
+    holder, pids = lock.current_holder(directory), {}
     for name, port in holder.health_ports.items() if holder else ():
         listed = subprocess.check_output(["ss", "-Hltnp", f"sport = {port}"], text=True)
         pids[name] = int(listed.partition("pid=")[2].partition(",")[0])

@@ -27,8 +27,8 @@ from support.ports import claim
 from wherry.api import kinds
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
-from wherry.dns.answer import Rcode, Type, name_of
-from wherry.dns.dns import Dns, DnsConfig
+from wherry.dns.answer import Rcode, RecordType, split_labels
+from wherry.dns.dns import DnsConfig, DnsServer
 from wherry.dns.listener import SocketListener
 from wherry.dns.message import build_query
 from wherry.host.file import MemoryFile
@@ -38,9 +38,9 @@ ROUNDS = 10
 WINDOW = 60
 """Queries under way; more could overflow a socket's buffer."""
 KINDS = (
-    ("shop.svc.cluster.local", Type.A, (Rcode.NOERROR, 1)),
-    ("shop.svc.cluster.local", Type.AAAA, (Rcode.NOERROR, 0)),
-    ("shop.default.svc.cluster.local", Type.A, (Rcode.NXDOMAIN, 0)),
+    ("shop.svc.cluster.local", RecordType.A, (Rcode.NOERROR, 1)),
+    ("shop.svc.cluster.local", RecordType.AAAA, (Rcode.NOERROR, 0)),
+    ("shop.default.svc.cluster.local", RecordType.A, (Rcode.NXDOMAIN, 0)),
 )
 """Domain, type, and the expected rcode and number of records; a query's identifier is its index."""
 
@@ -53,7 +53,7 @@ async def serve(services: int, port: int, ready: Event) -> None:
         await api.create(kinds.SERVICE, orjson.dumps(body), "shop")
     listener = SocketListener(HostThread(), [("127.0.0.1", port)])
     rng = Random(1)  # noqa: S311
-    dns = Dns(
+    dns = DnsServer(
         DnsConfig(),
         api,
         listener,
@@ -65,7 +65,7 @@ async def serve(services: int, port: int, ready: Event) -> None:
     )
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(dns.run())
-        while dns.not_ready() or not listener.serving:  # noqa: ASYNC110
+        while dns.not_ready_reason() or not listener.serving:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         ready.set()
 
@@ -123,7 +123,7 @@ def main() -> int:
     parser.add_argument("--services", type=int, default=2000)
     options = parser.parse_args()
     queries = [
-        build_query(index, name_of(f"s{n}.{domain}"), wanted) or b""
+        build_query(index, split_labels(f"s{n}.{domain}"), wanted) or b""
         for n in range(options.services)
         for index, (domain, wanted, _) in enumerate(KINDS)
     ]

@@ -45,7 +45,7 @@ def fill(archive_root: Path, scratch: Path, pods: int, files: int) -> int:
     """Archive the logs of pods that ran side by side; return their size before compression."""
     clock, size = SystemClock(), 0
     archive = LogArchive(archive_root, scratch, ArchivePolicy(), clock, lambda: 1 << 40)
-    logs, texts = LogFiles(scratch, archive.keep), sample(random.Random(1))  # noqa: S311
+    logs, texts = LogFiles(scratch, archive.archive_file), sample(random.Random(1))  # noqa: S311
     began_ns = int(clock.now() - 86400) * SECOND
     for number in range(pods):
         names = {"namespace": "default", "name": f"web-{number}", "uid": f"uid-{number}"}
@@ -53,7 +53,7 @@ def fill(archive_root: Path, scratch: Path, pods: int, files: int) -> int:
         pod = decode_pod(orjson.dumps({"metadata": meta}))
         path = logs.path(pod_ref(pod), "main", 0)
         path.parent.mkdir(parents=True)
-        archive.describe([pod])
+        archive.write_pod_metadata([pod])
         for file in range(files):
             first_ns = began_ns + file * len(texts) * 1_000_003 + number
             records = (

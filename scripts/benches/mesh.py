@@ -22,12 +22,12 @@ from _report import Report, rss_mb
 from support.network.mesh_rig import Pod, mesh_rig
 from support.objects import mesh as objects
 from support.waiting import eventually
-from wherry.addons.mesh.feed import Feed
+from wherry.addons.mesh.feed import XdsFeed
 from wherry.addons.mesh.objects import DECODERS
 from wherry.addons.mesh.translate import Translator
 from wherry.api import mesh
 from wherry.xds.bootstrap import bootstrap
-from wherry.xds.resource import address, connection_manager, extension
+from wherry.xds.resource import connection_manager, extension, socket_address
 
 Json = dict[str, Any]
 NODES = 10
@@ -56,10 +56,10 @@ def by_hand(folder: Path, server: str) -> Path:
         hosts = [{"name": name, "domains": ["*"], "routes": [route]}]
         http = connection_manager(stat_prefix=name, route_config={"virtual_hosts": hosts})
         chains = [{"filters": [http], **chain}]
-        return {"name": name, "address": address("0.0.0.0", port), "filter_chains": chains}  # noqa: S104
+        return {"name": name, "address": socket_address("0.0.0.0", port), "filter_chains": chains}  # noqa: S104
 
     def cluster(name: str, ip: str, **fields: Any) -> Json:
-        endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(ip, 8080)}}]}]
+        endpoints = [{"lb_endpoints": [{"endpoint": {"address": socket_address(ip, 8080)}}]}]
         return {
             "name": name,
             "load_assignment": {"cluster_name": name, "endpoints": endpoints},
@@ -138,7 +138,7 @@ class Mesh:
     """Pilot's work without its sockets: so many Services with two pods each, under two policies."""
 
     def __init__(self, services: int) -> None:
-        self._translator, self._feed = Translator(), Feed()
+        self._translator, self._feed = Translator(), XdsFeed()
         self._views: dict[tuple[str, str], Any] = {}
         self._nodes = [self._feed.subscribe(f"n{n}", {}) for n in range(NODES)]
         everything = [
@@ -167,12 +167,14 @@ class Mesh:
         for kind, raw in raws:
             new = DECODERS[kind](raw)
             key = (kind.kind, new.metadata.key)
-            self._translator.put(kind, self._views.get(key), new)
+            self._translator.update_object(kind, self._views.get(key), new)
             self._views[key] = new
-        for unit, output in self._translator.changes():
-            self._feed.put(unit, output)
+        for unit, output in self._translator.translate_stale_units():
+            self._feed.stage_resources(unit, output)
         self._feed.publish()
-        sent = sum(len(self._feed.difference(each).SerializeToString()) for each in self._nodes)
+        sent = sum(
+            len(self._feed.next_delta_response(each).SerializeToString()) for each in self._nodes
+        )
         return time.process_time() - began, sent / NODES
 
 

@@ -22,8 +22,8 @@ from support.network.overlay_hosts import lease, programmed
 from wherry.host.iptables import IptablesCommand
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.network import NetworkConfig, parse_network
-from wherry.overlay.overlay import program
-from wherry.overlay.plan import HostOptions, cni_config, plan
+from wherry.overlay.overlay import program_host
+from wherry.overlay.plan import HostOptions, cni_config, plan_host_network
 
 CHUNK = 60_000
 CHUNKS = 200
@@ -112,12 +112,14 @@ async def programming(report: Report, host: Place, bare: Place, count: int) -> N
     network = parse_network(NetworkConfig(network="10.0.0.0/8"))
     leases = [lease(network, n, [str(ip_address("198.18.0.0") + n)]) for n in range(2, count + 2)]
     kernel, iptables = NetlinkKernel(host.thread), {4: IptablesCommand(host.thread)}
-    own, underlays = [network.ranges[0].first], [await kernel.underlay("eth0", "")]
+    own, underlays = [network.ranges[0].first], [await kernel.find_underlay("eth0", "")]
 
     async def pass_s(peers: int) -> float:
         before_s = cpu_s()
-        await program(
-            plan(network, own, leases[:peers], underlays, HostOptions()), kernel, iptables
+        await program_host(
+            plan_host_network(network, own, leases[:peers], underlays, HostOptions()),
+            kernel,
+            iptables,
         )
         used_s = cpu_s() - before_s
         if (await host.sh("ip", "route")).count("onlink") != peers:

@@ -26,15 +26,15 @@ from wherry.api.objects import EndpointSlice, Service
 from wherry.client.clock import SystemClock
 from wherry.host.file import DiskFile
 from wherry.proxy.checkpoint import Checkpoint
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.family import FamilyRules
-from wherry.proxy.lost_masters import LostMasters, readyz
-from wherry.proxy.modes import proxiers
+from wherry.proxy.lost_masters import LostMasterDisconnector, probe_readyz
+from wherry.proxy.modes import create_proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.portal import portals
+from wherry.proxy.portal import build_service_ports
 
-FACTS = Facts("10.244.0.0/16")
+FACTS = RuleSettings("10.244.0.0/16")
 GOALS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}
 """Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
 CHANGES = 15
@@ -69,14 +69,14 @@ class Node:
 
     def __init__(self, host: Place, mode: str, directory: Path) -> None:
         self._checkpoint = Checkpoint(DiskFile(directory / f"{host.name}.json"))
-        proxier = proxiers(host.thread, mode)["IPv4"]
+        proxier = create_proxiers(host.thread, mode)["IPv4"]
         conntrack = NetlinkConntrack(host.thread)
-        lost = LostMasters(conntrack, readyz, SystemClock())
+        lost = LostMasterDisconnector(conntrack, probe_readyz, SystemClock())
         self._rules = FamilyRules("IPv4", proxier, conntrack, NetlinkNodeHost(host.thread), lost)
 
     async def sync(self, changed: list[Objects], *, resync: bool = False) -> Cost:
         began, own, children = time.perf_counter(), time.process_time(), children_cpu_s()
-        found = {s.metadata.key: portals(s, [one], node="node-1") for s, one in changed}
+        found = {s.metadata.key: build_service_ports(s, [one], node="node-1") for s, one in changed}
         await self._checkpoint.update({"IPv4": found}, [])
         await self._rules.apply(found, FACTS, resync=resync)
         floor_s = children_cpu_s() - children

@@ -83,7 +83,7 @@ def _round(nodes: int, *, ruled: bool) -> float:
     start, known = 0, EquivalenceCache()
     began = time.process_time()
     for pick, info in enumerate(pods):
-        alike = known.of(info)
+        alike = known.class_for_pod(info)
         decision = schedule(info, cache, DEFAULT_PROFILE, start=start, pick=pick, alike=alike)
         if not isinstance(decision, Bind):
             raise SystemExit(f"{info.key}: {decision.message}")

@@ -88,7 +88,9 @@ class Bench:
         headers += [("Accept-Encoding", "gzip")]
         streams = await asyncio.open_connection(LOCALHOST, self.servers.port, ssl=self.servers.tls)
         with closing(streams[1]):
-            answer = await client.exchange(client.Connection(*streams), method, path, headers, data)
+            answer = await client.send_request(
+                client.ClientConnection(*streams), method, path, headers, data
+            )
             async for _ in answer.body():
                 pass
         return answer.status

@@ -33,7 +33,7 @@ with Cluster() as template, template.fork() as cluster:
 
 def kubernetes(directory: Path) -> tuple[float, float]:
     """Return the wall and CPU seconds of one start; certificates are made beforehand."""
-    files = Pki(directory).files("apiserver")
+    files = Pki(directory).issue_tls_files("apiserver")
     servers.skips_fsync()  # asks etcd, once
     began = time.perf_counter()
     with servers.kubernetes(directory, files) as server:

@@ -256,8 +256,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
         pki = Pki(directory)
-        with servers.kubernetes(directory, pki.files("apiserver")) as server:
-            admin = pki.user("admin", ("system:masters",))
+        with servers.kubernetes(directory, pki.issue_tls_files("apiserver")) as server:
+            admin = pki.issue_user_entry("admin", ("system:masters",))
             (directory / "admin").write_text(pki.kubeconfig(server.port, admin, "default"))
             asyncio.run(measure(report, directory, server.etcd_port or 0, options))
     return report.finish(options.json)

@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 import orjson
 
 from comparelib.case import CUSTOM_GROUP, Request
-from wherry.apiserver.apply.fieldset import format_path, paths
-from wherry.kinds.custom.validation import same
+from wherry.apiserver.apply.fieldset import format_path, iter_paths
+from wherry.kinds.custom.validation import json_equal
 
 _NOTHING = object()
 _YEAR = datetime.now(UTC).year
@@ -93,7 +93,7 @@ def _contents(request: Request, theirs: Answer, ours: Answer) -> list[Difference
             Difference(topic, f"{place}: {field}" if field else place, text, lasts=True)
             for field, text in (left or right or {"": ""}).items()
         ]
-    if same(one, other):
+    if json_equal(one, other):
         return []
     if theirs.status >= 400:
         return list(_refusals(topic, one, other))
@@ -167,7 +167,7 @@ def _owned(obj: Any) -> set[str]:
         f"owner {'/'.join(filter(None, map(entry.get, ('manager', 'operation', 'subresource'))))} "
         + format_path(path)
         for entry in (meta or {}).get("managedFields") or ()
-        for path in paths(entry.get("fieldsV1") or {})
+        for path in iter_paths(entry.get("fieldsV1") or {})
     }
 
 

@@ -170,9 +170,11 @@ def schedulers(
     directory: Path, pki: Pki, theirs: Server, ours: Server, source: Path | None
 ) -> Iterator[None]:
     """Run kube-scheduler for the API server `theirs`, and Wherry's scheduler for `ours`."""
-    config, admin = directory / "scheduler.kubeconfig", pki.files("admin")
+    config, admin = directory / "scheduler.kubeconfig", pki.issue_tls_files("admin")
     config.write_text(
-        pki.kubeconfig(theirs.port, pki.user("scheduler", ("system:masters",)), "default")
+        pki.kubeconfig(
+            theirs.port, pki.issue_user_entry("scheduler", ("system:masters",)), "default"
+        )
     )
     real = [program("kube-scheduler"), f"--kubeconfig={config}", "--leader-elect=false"]
     real += ["--secure-port=0", "--kube-api-qps=1000"]

@@ -36,7 +36,7 @@ def follow(layout: Layout) -> Host | None:
         if host is None:
             return None
         server = f"https://{layout.address(host)}:{APISERVER_PORT}"
-        config.put("clusters", CLUSTER, {**cluster, "server": server})
+        config.set_entry("clusters", CLUSTER, {**cluster, "server": server})
         new = layout.kubeconfig.with_suffix(".new")
         new.touch(mode=0o600)
         new.write_text(config.format())

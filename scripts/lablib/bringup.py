@@ -40,8 +40,8 @@ from lablib.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.layout import addon_identity
-from wherry.machine.masters.lists import write_lists
-from wherry.machine.ranges import Ranges
+from wherry.machine.masters.lists import write_address_files
+from wherry.machine.ranges import ClusterRanges
 
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0
@@ -69,7 +69,7 @@ def up(
     steps: Steps,
     *,
     options: NodeOptions | None = None,
-    cidrs: Ranges = DEFAULT_RANGES,
+    cidrs: ClusterRanges = DEFAULT_RANGES,
     kubelets: tuple[str, ...] = (),
 ) -> Layout:
     """Build the lab, start everything, wait until every node is Ready.
@@ -126,7 +126,7 @@ def _hosts(
     masters: int,
     nodes: int,
     runtime: Runtime,
-    cidrs: Ranges,
+    cidrs: ClusterRanges,
     kubelets: tuple[str, ...],
     steps: Steps,
 ) -> Layout:
@@ -199,7 +199,7 @@ def launch(
         if process in components.planned(layout, host):
             machine = components.machine(layout, host)
             # As `wherry up` does before it starts a process; a lab of an older version may lack it.
-            write_lists(machine)
+            write_address_files(machine)
         processes.check_dead(host, process)
         check_ports(layout, host, process)
         command = [*components.command(layout, host, process), *flags]

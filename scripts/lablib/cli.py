@@ -24,7 +24,13 @@ from lablib.processes import Processes
 from lablib.shell import in_netns
 from lablib.steps import Steps, consoles, explain
 from wherry.api.errors import ConfigError
-from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
+from wherry.machine.ranges import (
+    CLUSTER_CIDR,
+    CLUSTER_HELP,
+    SERVICE_CIDR,
+    SERVICE_HELP,
+    ClusterRanges,
+)
 
 Function = Callable[..., None]
 
@@ -135,7 +141,7 @@ def up(
         resolv_conf=resolv_conf.read() if resolv_conf else bringup.LOOPBACK_RESOLVER,
     )
     try:
-        cidrs = Ranges.parse(cluster_cidr, service_cidr)
+        cidrs = ClusterRanges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:
         raise LabError(str(error)) from error
     names = addons.choose([*enable, "ingress" if ingress else ""], nodes, Runtime(runtime))

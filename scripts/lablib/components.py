@@ -13,8 +13,8 @@ from lablib import containerd, kubelet, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.machine import addons
-from wherry.machine.layout import Host as ClusterHost
-from wherry.machine.plan import PORTS, Machine, Planned, plan
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import PORTS, MachineConfig, PlannedProcess, plan_processes
 
 PYTHON: Final = sys.executable
 
@@ -31,15 +31,15 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
     return [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
 
 
-def planned(layout: Layout, host: Host) -> dict[str, Planned]:
+def planned(layout: Layout, host: Host) -> dict[str, PlannedProcess]:
     """Wherry's own processes on that host."""
     replaced = ("agent", "proxy") if host.kubelet else ()
-    return {p.name: p for p in plan(machine(layout, host)) if p.name not in replaced}
+    return {p.name: p for p in plan_processes(machine(layout, host)) if p.name not in replaced}
 
 
-def machine(layout: Layout, host: Host) -> Machine:
+def machine(layout: Layout, host: Host) -> MachineConfig:
     """The host as `wherry up` describes it."""
-    return Machine(
+    return MachineConfig(
         host=cluster_host(layout, host),
         directory=layout.data_of(host),
         ports=dict(PORTS),
@@ -51,7 +51,7 @@ def machine(layout: Layout, host: Host) -> Machine:
         service_cidr=layout.cidrs.services,
         ipv6_address=layout.ipv6_address(host),
         front_proxy=os.access(layout.pki / "front-proxy-client.crt", os.R_OK),
-        addons=addons.find(layout.addons),
+        addons=addons.find_addons(layout.addons),
     )
 
 

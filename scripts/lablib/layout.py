@@ -9,14 +9,14 @@ from lablib import ranges
 from lablib.errors import LabError
 from lablib.names import Host, Role, Runtime, hosts
 from wherry.machine.layout import addon_identity
-from wherry.machine.ranges import Ranges
+from wherry.machine.ranges import ClusterRanges
 
 RUN: Final = Path("/run/wherry")
 DATA: Final = Path("/var/lib/wherry")
 CACHE: Final = Path("/var/cache/wherry")
 NETNS: Final = Path("/run/netns")
 
-DEFAULT_RANGES: Final = Ranges()
+DEFAULT_RANGES: Final = ClusterRanges()
 DNS_ADDRESS: Final = IPv4Address("10.96.0.10")
 
 APISERVER_PORT: Final = 6443
@@ -36,7 +36,7 @@ class Layout:
     masters: int
     nodes: int
     runtime: Runtime
-    cidrs: Ranges = DEFAULT_RANGES
+    cidrs: ClusterRanges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
     """The enabled add-ons that have a process on the masters."""
     kubelets: tuple[str, ...] = ()

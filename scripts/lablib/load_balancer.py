@@ -17,6 +17,6 @@ def write_pool(layout: Layout) -> None:
         "data": {"addresses": f"{first}-{last}"},
     }
     for master in layout.of(Role.MASTER):
-        directory = components.machine(layout, master).manifests
+        directory = components.machine(layout, master).manifests_directory
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "load-balancer.json").write_text(json.dumps(config_map, indent=2))

@@ -19,7 +19,7 @@ import msgspec
 from lablib.errors import LabError
 from lablib.layout import DEFAULT_RANGES, RUN, Layout
 from lablib.names import Runtime
-from wherry.machine.ranges import Ranges
+from wherry.machine.ranges import ClusterRanges
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
@@ -42,7 +42,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     runtime: Runtime
     phase: Phase
     boot: str
-    cidrs: Ranges = DEFAULT_RANGES
+    cidrs: ClusterRanges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
     kubelets: tuple[str, ...] = ()
 

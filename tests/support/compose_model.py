@@ -1,23 +1,25 @@
 """Stacks from the parser's normal form, for tests that need no parser."""
 
-from wherry.stack.convert import convert
-from wherry.stack.model import File, Folder, Missing, Project, Unusable
+from wherry.stack.convert import convert_project
+from wherry.stack.model import ComposeProject, LocalFile, LocalFolder, MissingPath, UnusablePath
 
 LOCAL = {
-    "/p/app.conf": File(b"a=1"),
-    "/p/conf": Folder({"sub/run me.sh": File(b"\xff", executable=True)}),
-    "/p/empty": Folder({}),
-    "/p/data": Missing(),
-    "/p/data/db": Missing(),
-    "/p/gone.yaml": Missing(),
-    "/p/big": Unusable("is too large"),
+    "/p/app.conf": LocalFile(b"a=1"),
+    "/p/conf": LocalFolder({"sub/run me.sh": LocalFile(b"\xff", executable=True)}),
+    "/p/empty": LocalFolder({}),
+    "/p/data": MissingPath(),
+    "/p/data/db": MissingPath(),
+    "/p/gone.yaml": MissingPath(),
+    "/p/big": UnusablePath("is too large"),
 }
 
 
 def stack_of(services, *, node="", local=LOCAL, directory="/p", more=None, **top):
     model = {"services": {name: {"image": "x", **keys} for name, keys in services.items()}, **top}
     local = {} if node and not more else local
-    return convert(Project("s", model, directory, local, {"V": "v"}, node, **(more or {})))
+    return convert_project(
+        ComposeProject("s", model, directory, local, {"V": "v"}, node, **(more or {}))
+    )
 
 
 def workload(stack, name="a"):

@@ -44,7 +44,7 @@ Sent = Mapping[str, Sequence[float]]
 """The times of a destination's messages, by lane."""
 
 
-class Cause(msgspec.Struct, frozen=True):
+class AlertCause(msgspec.Struct, frozen=True):
     """A problem that can become an alert; `key` identifies it for as long as it lasts.
 
     Attributes:
@@ -63,7 +63,7 @@ class Cause(msgspec.Struct, frozen=True):
     lane: str = CLUSTER
 
 
-class Unknown(msgspec.Struct, frozen=True):
+class UnobservedScope(msgspec.Struct, frozen=True):
     """What could not be observed, so that the absence of a cause there is no all-clear.
 
     Attributes:
@@ -76,7 +76,7 @@ class Unknown(msgspec.Struct, frozen=True):
     objects: frozenset[tuple[str, str]] = frozenset()
     reasons: frozenset[tuple[str, str]] = frozenset()
 
-    def hides(self, cause: Cause) -> bool:
+    def covers_cause(self, cause: AlertCause) -> bool:
         hidden = (cause.namespace, cause.subject) in self.objects
         return hidden or (cause.namespace, cause.reason) in self.reasons
 
@@ -84,25 +84,25 @@ class Unknown(msgspec.Struct, frozen=True):
 class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     """One occurrence of a problem; `told` maps each destination to the last phase sent to it."""
 
-    cause: Cause
+    cause: AlertCause
     since_s: float
     phase: Literal["pending", "firing", "ended"] = "pending"
     absent_since_s: float | None = None
     told: Mapping[str, Literal["firing", "ended"]] = {}
 
 
-class Due(msgspec.Struct, frozen=True):
+class DueNotification(msgspec.Struct, frozen=True):
     """An unsent notification: an alert, and whether to report it as "firing" or "ended"."""
 
     alert: Alert
     phase: Literal["firing", "ended"]
 
 
-def observe(
+def advance_alerts(
     alerts: Sequence[Alert],
-    causes: Sequence[Cause],
+    causes: Sequence[AlertCause],
     *,
-    unknown: Unknown,
+    unknown: UnobservedScope,
     now_s: float,
     for_s: float,
 ) -> list[Alert]:
@@ -113,26 +113,26 @@ def observe(
     new = {cause.key: cause for cause in causes}
     known = {alert.cause.key for alert in alerts if alert.phase != "ended"}
     fresh = [Alert(cause, now_s) for key, cause in new.items() if key not in known]
-    placed, left_out = _place([*alerts, *fresh])
+    placed, left_out = _limit_alerts([*alerts, *fresh])
     if left_out:
-        new[OVERFLOW] = _overflow(left_out)
+        new[OVERFLOW] = _overflow_cause(left_out)
         if OVERFLOW not in known:
             placed.append(Alert(new[OVERFLOW], now_s))
     result = []
     for alert in placed:
         cause = new.get(alert.cause.key)
-        hidden = cause is None and alert.phase == "firing" and unknown.hides(alert.cause)
+        hidden = cause is None and alert.phase == "firing" and unknown.covers_cause(alert.cause)
         unread = alert.cause.source in unknown.sources
         if alert.cause.key == OVERFLOW:
             unread = cause is None and bool(unknown.sources)
         if alert.phase == "ended" or unread or hidden or alert.cause.key not in known:
             result.append(alert)
-        elif after := _step(alert, cause, now_s, for_s):
+        elif after := _advance_alert(alert, cause, now_s, for_s):
             result.append(after)
     return result
 
 
-def _place(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
+def _limit_alerts(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
     """Return the alerts that get one of the `MAX_ALERTS` places, and the problems that get none.
 
     Masters and nodes come first. Then each namespace gets a first place before any gets a second, and
@@ -151,14 +151,16 @@ def _place(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
     return placed, [alerts[index] for index in sorted(lost) if alerts[index].phase != "ended"]
 
 
-def _overflow(left_out: Sequence[Alert]) -> Cause:
+def _overflow_cause(left_out: Sequence[Alert]) -> AlertCause:
     lanes = Counter(alert.cause.lane or "masters and nodes" for alert in left_out)
     most = ", ".join(f"{count} in {lane}" for lane, count in lanes.most_common(3))
     body = f"Only {MAX_ALERTS} causes are alerted on, which omits {most}. Run 'wherry why -A'."
-    return Cause(OVERFLOW, OVERFLOW, f"{len(left_out)} more causes", body, lane=_OTHERS)
+    return AlertCause(OVERFLOW, OVERFLOW, f"{len(left_out)} more causes", body, lane=_OTHERS)
 
 
-def _step(alert: Alert, cause: Cause | None, now_s: float, for_s: float) -> Alert | None:
+def _advance_alert(
+    alert: Alert, cause: AlertCause | None, now_s: float, for_s: float
+) -> Alert | None:
     if cause is not None:
         if alert.phase == "pending" and now_s - alert.since_s >= for_s:
             return replace(alert, cause=cause, phase="firing", absent_since_s=None)
@@ -170,7 +172,7 @@ def _step(alert: Alert, cause: Cause | None, now_s: float, for_s: float) -> Aler
     return replace(alert, phase="ended") if alert.phase == "firing" else None
 
 
-def due(alerts: Sequence[Alert], destination: str) -> list[Due]:
+def due_notifications(alerts: Sequence[Alert], destination: str) -> list[DueNotification]:
     """Return the notifications that `destination` has not received, the most important first.
 
     What is broken now precedes what is over. The notifications of one cause keep their order.
@@ -179,48 +181,58 @@ def due(alerts: Sequence[Alert], destination: str) -> list[Due]:
     for alert in alerts:
         told = alert.told.get(destination)
         if alert.phase != "pending" and told is None:
-            found.append(Due(alert, "firing"))
+            found.append(DueNotification(alert, "firing"))
         if alert.phase == "ended" and told != "ended":
-            found.append(Due(alert, "ended"))
+            found.append(DueNotification(alert, "ended"))
     broken = {alert.cause.key for alert in alerts if alert.phase == "firing"}
-    return sorted(found, key=lambda one: (one.alert.cause.key not in broken, _rank(_lane(one))))
+    return sorted(
+        found,
+        key=lambda one: (
+            one.alert.cause.key not in broken,
+            _lane_priority(_notification_lane(one)),
+        ),
+    )
 
 
-def next_message(waiting: Sequence[Due], sent: Sent, now_s: float) -> tuple[str, Sequence[Due]]:
+def next_message(
+    waiting: Sequence[DueNotification], sent: Sent, now_s: float
+) -> tuple[str, Sequence[DueNotification]]:
     """Choose the lane and the notifications of a destination's next message; () for none.
 
     Normally it is one notification. A lane's last message before its limit takes all of that lane.
     """
-    counts = Counter({lane: len(recent(times, now_s)) for lane, times in sent.items()})
+    counts = Counter({lane: len(sends_in_window(times, now_s)) for lane, times in sent.items()})
     shared_left = MAX_OF_NAMESPACES - sum(n for lane, n in counts.items() if lane not in _RANKS)
 
-    def left(lane: str) -> int:
+    def remaining_messages(lane: str) -> int:
         own = MAX_MESSAGES - counts[lane]
         return max(own, 1) if lane == CLUSTER else own if lane == BACKUPS else min(own, shared_left)
 
-    firsts: dict[str, Due] = {}
+    firsts: dict[str, DueNotification] = {}
     for each in waiting:
-        if left(_lane(each)) > 0:
-            firsts.setdefault(_lane(each), each)
+        if remaining_messages(_notification_lane(each)) > 0:
+            firsts.setdefault(_notification_lane(each), each)
     if not firsts:
         return CLUSTER, ()
-    lane = min(firsts, key=lambda k: (firsts[k].alert.phase == "ended", _rank(k), counts[k]))
-    if left(lane) > 1:
+    lane = min(
+        firsts, key=lambda k: (firsts[k].alert.phase == "ended", _lane_priority(k), counts[k])
+    )
+    if remaining_messages(lane) > 1:
         return lane, [firsts[lane]]
     if lane not in _RANKS and shared_left == 1:
-        return lane, [each for each in waiting if _lane(each) not in _RANKS]
-    return lane, [each for each in waiting if _lane(each) == lane]
+        return lane, [each for each in waiting if _notification_lane(each) not in _RANKS]
+    return lane, [each for each in waiting if _notification_lane(each) == lane]
 
 
-def _lane(notification: Due) -> str:
+def _notification_lane(notification: DueNotification) -> str:
     return notification.alert.cause.lane
 
 
-def _rank(lane: str) -> int:
+def _lane_priority(lane: str) -> int:
     return _RANKS.get(lane, _OF_NAMESPACES)
 
 
-def recent(sent_s: Iterable[float], now_s: float) -> list[float]:
+def sends_in_window(sent_s: Iterable[float], now_s: float) -> list[float]:
     """Return the send times in `sent_s` that lie within the rate limit's 10-minute window.
 
     Times far in the future, left by a clock that was set back, do not count.
@@ -228,7 +240,9 @@ def recent(sent_s: Iterable[float], now_s: float) -> list[float]:
     return [at_s for at_s in sent_s if abs(now_s - at_s) < WINDOW_S]
 
 
-def record(alerts: Iterable[Alert], destination: str, sent: Iterable[Due]) -> list[Alert]:
+def mark_delivered(
+    alerts: Iterable[Alert], destination: str, sent: Iterable[DueNotification]
+) -> list[Alert]:
     """Return the `alerts` with the `sent` notifications marked as delivered to `destination`."""
     phases = {(each.alert.cause.key, each.alert.since_s): each.phase for each in sent}
     return [
@@ -239,11 +253,13 @@ def record(alerts: Iterable[Alert], destination: str, sent: Iterable[Due]) -> li
     ]
 
 
-def forget(alerts: Iterable[Alert], destinations: Collection[str], now_s: float) -> list[Alert]:
+def drop_ended_alerts(
+    alerts: Iterable[Alert], destinations: Collection[str], now_s: float
+) -> list[Alert]:
     """Return `alerts` without ended ones that all destinations know of, or that are a week old."""
 
-    def waits(alert: Alert) -> bool:
+    def awaits_delivery(alert: Alert) -> bool:
         untold = any(alert.told.get(each) != "ended" for each in destinations)
         return untold and now_s - (alert.absent_since_s or 0) < KEEP_ENDED_S
 
-    return [alert for alert in alerts if alert.phase != "ended" or waits(alert)]
+    return [alert for alert in alerts if alert.phase != "ended" or awaits_delivery(alert)]

@@ -11,8 +11,8 @@ import urllib.request
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.alerts.message import Message, without_markup
-from wherry.system.extras import advice_for_process, own_installation
+from wherry.alerts.message import AlertMessage, neutralize_markdown
+from wherry.system.extras import detect_installation, install_advice
 
 TIMEOUT_S: Final = 15.0
 _SHOW_TEXT: Final = frozenset(
@@ -22,7 +22,7 @@ _SHOW_TEXT: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Destination:
+class AlertDestination:
     """An Apprise URL that receives alerts; `number` is its position in `urls`, from 1."""
 
     number: int
@@ -42,12 +42,12 @@ class Destination:
         )
 
 
-def check(destination: Destination) -> str:
+def why_unusable(destination: AlertDestination) -> str:
     """Return why nothing can be sent to a destination; "" if its URL can be used."""
-    return send(destination, None)
+    return send_message(destination, None)
 
 
-def send(destination: Destination, message: Message | None) -> str:
+def send_message(destination: AlertDestination, message: AlertMessage | None) -> str:
     """Send an alert `message` through Apprise; return the failure's reason, or "" on success.
 
     If `message` is None, the destination's URL is only checked.
@@ -55,7 +55,7 @@ def send(destination: Destination, message: Message | None) -> str:
     try:
         import apprise  # 30 MB, which only the leader needs
     except ImportError:
-        return f"the extra 'alerts' is missing: {advice_for_process(own_installation(), 'alerts')}"
+        return f"the extra 'alerts' is missing: {install_advice(detect_installation(), 'alerts')}"
     logging.getLogger("apprise").propagate = False
     sender = apprise.Apprise(asset=apprise.AppriseAsset(async_mode=False, interpret_emojis=False))
     if not sender.add(destination.url):
@@ -66,7 +66,7 @@ def send(destination: Destination, message: Message | None) -> str:
         return ""
     title, body = message.title, message.body
     if str(sender[0].service_name) not in _SHOW_TEXT:
-        title, body = without_markup(title), without_markup(body)
+        title, body = neutralize_markdown(title), neutralize_markdown(body)
     result = sender.notify(
         body,
         title,

@@ -10,19 +10,19 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.alerts import destinations, masters, secrets, settings
-from wherry.alerts.decide import Cause, Unknown
-from wherry.alerts.metrics import exported
+from wherry.alerts.decide import AlertCause, UnobservedScope
+from wherry.alerts.metrics import export_causes_metric
 from wherry.alerts.notifier import SECRET as STATE
 from wherry.alerts.notifier import Notifier
-from wherry.alerts.objects import NODES, OBJECTS, Objects
-from wherry.alerts.settings import NAMESPACE, Settings, parse_settings
+from wherry.alerts.objects import NODES, OBJECTS, ObjectScanner
+from wherry.alerts.settings import NAMESPACE, AlertSettings, parse_settings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
 from wherry.api.kinds import SECRET
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.process.addon import Master
-from wherry.process.trouble import Trouble
+from wherry.process.addon import MasterContext
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 STEP_S: Final = 2.0
@@ -30,55 +30,55 @@ STATUS_S: Final = 60.0
 HEARTBEAT_S: Final = 60.0
 
 
-async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
+async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
     """Run this master's process of the add-on `alerts` until cancelled."""
-    await _Process(api, clock, rng, master).run()
+    await _AlertsProcess(api, clock, rng, master).run()
 
 
-class _Process:
-    def __init__(self, api: Api, clock: Clock, rng: Random, master: Master) -> None:
+class _AlertsProcess:
+    def __init__(self, api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
         self._api = api
         self._clock = clock
         self._rng = rng
         self._master = master
-        self._owners = self._watch(settings.SECRET)
-        self._reports = self._watch(masters.SECRET)
+        self._owners = self._secret_informer(settings.SECRET)
+        self._reports = self._secret_informer(masters.SECRET)
         self._status: dict[str, Any] | None = None
         self._elected = False
         self._notifier: Notifier | None = None
-        self._objects: Objects | None = None
-        self._heartbeat = Trouble(log, "the heartbeat URL responds again")
+        self._objects: ObjectScanner | None = None
+        self._heartbeat = FailureLogger(log, "the heartbeat URL responds again")
 
-    def _watch(self, name: str) -> Informer[secrets.Secret]:
+    def _secret_informer(self, name: str) -> Informer[secrets.Secret]:
         fields = f"metadata.name={name}"
         return Informer(
             self._api, SECRET, secrets.Secret, namespace=NAMESPACE, fields=fields, rng=self._rng
         )
 
     async def run(self) -> None:
-        self._master.health.add_problem("alerts", self._problem)
+        self._master.health.add_problem("alerts", self._status_problem)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._owners.run())
             tasks.create_task(self._reports.run())
             await self._owners.synced.wait()
             await self._reports.synced.wait()
             tasks.create_task(self._report_status())
-            tasks.create_task(self._lead_while_entitled())
+            tasks.create_task(self._run_while_leader())
             tasks.create_task(self._call_heartbeat())
             await self._master.elect(self._hold_lease)
 
     @property
-    def _secret(self) -> secrets.Secret:
+    def _settings_secret(self) -> secrets.Secret:
         return next(iter(self._owners.values()), secrets.Secret())
 
     @property
-    def _settings(self) -> Settings:
-        return parse_settings(self._secret.data)
+    def _settings(self) -> AlertSettings:
+        return parse_settings(self._settings_secret.data)
 
-    def _alone(self) -> bool:
+    def _is_only_master(self) -> bool:
         return self._status is not None and len(self._status["masters"]) == 1
 
-    def _problem(self) -> str | None:
+    def _status_problem(self) -> str | None:
         found = list(self._settings.mistakes) if self._owners.synced.is_set() else []
         if self._notifier:
             found += [f"{each}: {why}" for each, why in self._notifier.failures.items() if why]
@@ -91,30 +91,30 @@ class _Process:
     # Every master
 
     async def _report_status(self) -> None:
-        trouble = Trouble(log, "this master's status is reported again")
+        trouble = FailureLogger(log, "this master's status is reported again")
         while True:
             try:
                 self._status = await self._master.status()
                 await self._write_report(self._status)
             except (OSError, StatusError, UnavailableError) as error:
-                trouble.failed(f"cannot report this master's status: {error}")
+                trouble.record_failure(f"cannot report this master's status: {error}")
             else:
-                trouble.succeeded()
+                trouble.record_success()
             await asyncio.sleep(max(STEP_S, min(STATUS_S, self._settings.for_s / 2)))
 
     async def _write_report(self, status: dict[str, Any]) -> None:
         name = self._master.name
-        own = [c for c in masters.causes_of(status, name) if c.source != masters.CLUSTER]
+        own = [c for c in masters.causes_from_status(status, name) if c.source != masters.CLUSTER]
         if own or name in self._read_reports():
-            report = msgspec.json.encode(masters.Report(self._clock.now(), own))
-            await secrets.write(self._api, masters.SECRET, name, report if own else None)
+            report = msgspec.json.encode(masters.MasterReport(self._clock.now(), own))
+            await secrets.write_secret_key(self._api, masters.SECRET, name, report if own else None)
 
-    def _read_reports(self) -> dict[str, masters.Report]:
+    def _read_reports(self) -> dict[str, masters.MasterReport]:
         reports = {}
         for secret in self._reports.values():
             for name, value in secret.data.items():
                 with suppress(msgspec.DecodeError):
-                    reports[name] = msgspec.json.decode(value, type=masters.Report)
+                    reports[name] = msgspec.json.decode(value, type=masters.MasterReport)
         return reports
 
     # The leader
@@ -126,7 +126,7 @@ class _Process:
         finally:
             self._elected = False
 
-    async def _lead_while_entitled(self) -> None:
+    async def _run_while_leader(self) -> None:
         """Track and send alerts whenever this master holds the leader Lease.
 
         A cluster's only master goes on after it loses the Lease, which happens when its disk is
@@ -136,49 +136,55 @@ class _Process:
             while not self._elected:  # noqa: ASYNC110
                 await asyncio.sleep(STEP_S)
             async with asyncio.TaskGroup() as tasks:
-                self._objects = Objects(
+                self._objects = ObjectScanner(
                     self._api, self._clock, self._rng, self._master.rest, lambda: self._settings
                 )
                 looking = tasks.create_task(self._objects.run())
-                with exported(self._causes):
-                    await self._lead(self._objects)
+                with export_causes_metric(self._current_causes):
+                    await self._run_notifier(self._objects)
                 looking.cancel()
             self._objects = self._notifier = None
 
-    async def _lead(self, objects: Objects) -> None:
-        trouble = Trouble(log, "the alerts are recorded again")
-        while self._elected or self._alone():
+    async def _run_notifier(self, objects: ObjectScanner) -> None:
+        trouble = FailureLogger(log, "the alerts are recorded again")
+        while self._elected or self._is_only_master():
             try:
                 if self._notifier is None:
-                    recorded = await secrets.read(self._api, STATE)
+                    recorded = await secrets.read_secret(self._api, STATE)
                     self._notifier = Notifier(
-                        self._api, self._clock, recorded, self._alone, objects.word
+                        self._api,
+                        self._clock,
+                        recorded,
+                        self._is_only_master,
+                        objects.current_alert_text,
                     )
-                test = self._secret.metadata.annotations.get(settings.TEST_ANNOTATION, "")
-                await self._notifier.step(self._settings, *self._look(), test)
+                test = self._settings_secret.metadata.annotations.get(settings.TEST_ANNOTATION, "")
+                await self._notifier.update_and_notify(
+                    self._settings, *self._latest_observations(), test
+                )
             except ConflictError:
                 self._notifier = None
             except (StatusError, UnavailableError) as error:
-                trouble.failed(f"cannot record the alerts: {error}")
+                trouble.record_failure(f"cannot record the alerts: {error}")
             else:
-                trouble.succeeded()
+                trouble.record_success()
             await asyncio.sleep(STEP_S)
 
-    def _causes(self) -> list[Cause]:
-        return self._look()[0]
+    def _current_causes(self) -> list[AlertCause]:
+        return self._latest_observations()[0]
 
-    def _look(self) -> tuple[list[Cause], Unknown]:
+    def _latest_observations(self) -> tuple[list[AlertCause], UnobservedScope]:
         """Return the latest problems of masters and objects, and what could not be observed."""
         name, reports = self._master.name, self._read_reports()
         if self._status is None:
-            causes, unread = [], {masters.CLUSTER, *map(masters.source_of, (name, *reports))}
+            causes, unread = [], {masters.CLUSTER, *map(masters.master_source, (name, *reports))}
         else:
             reports.pop(name, None)
-            others, unread = masters.from_others(reports, self._status, self._clock.now())
-            causes = [*masters.causes_of(self._status, name), *others]
+            others, unread = masters.causes_from_reports(reports, self._status, self._clock.now())
+            causes = [*masters.causes_from_status(self._status, name), *others]
         if self._objects is None:
-            return causes, Unknown(frozenset({*unread, OBJECTS, NODES}))
-        found, unknown = self._objects.look()
+            return causes, UnobservedScope(frozenset({*unread, OBJECTS, NODES}))
+        found, unknown = self._objects.latest_observations()
         return [*causes, *found], replace(unknown, sources=unknown.sources | unread)
 
     async def _call_heartbeat(self) -> None:
@@ -187,10 +193,10 @@ class _Process:
             current = self._settings
             if not current.heartbeat:
                 self._heartbeat.message = None
-            elif self._elected and self._objects and self._objects.readable:
+            elif self._elected and self._objects and self._objects.last_scan_succeeded:
                 if why := await asyncio.to_thread(destinations.call_heartbeat, current.heartbeat):
-                    self._heartbeat.failed(f"heartbeat: {why}")
+                    self._heartbeat.record_failure(f"heartbeat: {why}")
                 else:
-                    self._heartbeat.succeeded()
+                    self._heartbeat.record_success()
                 await asyncio.sleep(min(HEARTBEAT_S, current.for_s / 2))
             await asyncio.sleep(STEP_S)

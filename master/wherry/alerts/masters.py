@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.alerts.decide import Cause
-from wherry.alerts.message import shortened, without_queries
-from wherry.explain.answer import sentence
+from wherry.alerts.decide import AlertCause
+from wherry.alerts.message import strip_url_secrets, truncate_body
+from wherry.explain.answer import as_sentence
 
 SECRET: Final = "wherry-alerts-masters"  # noqa: S105  # a name
 CLUSTER: Final = "masters"
@@ -30,48 +30,48 @@ _KNOWN_TO_WHY: Final = frozenset({"backup-claims", "https"})
 """Problems in `wherry status` that already raise an alert through their objects."""
 
 
-class Report(msgspec.Struct, frozen=True):
+class MasterReport(msgspec.Struct, frozen=True):
     """The problems that one master found on its own machine at `at_s` (epoch seconds)."""
 
     at_s: float
-    causes: Sequence[Cause]
+    causes: Sequence[AlertCause]
 
 
-def source_of(master: str) -> str:
+def master_source(master: str) -> str:
     """Return the alert source, `master/NAME`, for problems of one master's machine."""
     return f"master/{master}"
 
 
-def causes_of(status: Mapping[str, Any], master: str) -> list[Cause]:
+def causes_from_status(status: Mapping[str, Any], master: str) -> list[AlertCause]:
     """Return a cause for each topic that is not OK in the output of `wherry status -o json`."""
     texts = defaultdict(list)
     for row in status["checks"]:
         skipped = row["topic"] in _SKIPPED_TOPICS or row.get("problem") in _KNOWN_TO_WHY
         if row["status"] != "OK" and not skipped:
-            texts[row["topic"]].append(sentence(row["message"]))
+            texts[row["topic"]].append(as_sentence(row["message"]))
     causes = []
     for topic, lines in texts.items():
-        source = CLUSTER if topic in _CLUSTER_TOPICS else source_of(master)
+        source = CLUSTER if topic in _CLUSTER_TOPICS else master_source(master)
         text = "\n".join([*lines, f"From 'wherry status' on {master}."])
-        key, title, body = f"{source}/{topic}", f"{source}: {topic}", without_queries(text)
-        causes.append(Cause(source, key, title, shortened(body), "", source, topic))
+        key, title, body = f"{source}/{topic}", f"{source}: {topic}", strip_url_secrets(text)
+        causes.append(AlertCause(source, key, title, truncate_body(body), "", source, topic))
     return causes
 
 
-def from_others(
-    reports: Mapping[str, Report], status: Mapping[str, Any], now_s: float
-) -> tuple[list[Cause], set[str]]:
+def causes_from_reports(
+    reports: Mapping[str, MasterReport], status: Mapping[str, Any], now_s: float
+) -> tuple[list[AlertCause], set[str]]:
     """Return the problems in the masters' recent `reports`, and the sources with stale ones.
 
     The alerts of a master that has stopped reporting stay unchanged until it is removed from the
     store's members.
     """
     members = {master["name"] for master in status["masters"]}
-    causes: list[Cause] = []
+    causes: list[AlertCause] = []
     silent = set()
     for name, report in reports.items():
         if now_s - report.at_s < STALE_S:
             causes += report.causes
         elif name in members or not members:
-            silent.add(source_of(name))
+            silent.add(master_source(name))
     return causes, silent

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.alerts.decide import Due
+from wherry.alerts.decide import DueNotification
 from wherry.api.times import format_time
 
 MAX_BODY: Final = 1800
@@ -21,7 +21,7 @@ _EMPHASIS: Final = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class AlertMessage:
     """An alert message in plain text; `good` marks a resolved alert or a test."""
 
     title: str
@@ -29,52 +29,54 @@ class Message:
     good: bool
 
 
-TEST: Final = Message(
+TEST: Final = AlertMessage(
     "Test: Wherry's alerts", "This destination gets the cluster's alerts.", good=True
 )
 
 
-def format_message(told: Sequence[Due], body: str = "") -> Message:
+def format_message(told: Sequence[DueNotification], body: str = "") -> AlertMessage:
     """Return the message for `told`: one alert in full, or a list of titles for several.
 
     `body` is the text of the one alert as it is now; "" if its problem is not there to be worded.
     """
     good = all(each.phase == "ended" for each in told)
     if len(told) > 1:
-        lines = [_title(each) for each in told[:_LISTED]]
+        lines = [_format_title(each) for each in told[:_LISTED]]
         if len(told) > _LISTED:
             lines.append(f"and {len(told) - _LISTED} more")
-        text = shortened("\n".join([*lines, "Run 'wherry why -A' for causes and remedies."]))
-        return Message(f"{_title(told[0])}, and {len(told) - 1} more", text, good)
+        text = truncate_body("\n".join([*lines, "Run 'wherry why -A' for causes and remedies."]))
+        return AlertMessage(f"{_format_title(told[0])}, and {len(told) - 1} more", text, good)
     alert = told[0].alert
     since = format_time(alert.since_s)
     lasted = f"It lasted from {since} to {format_time(alert.absent_since_s or alert.since_s)}."
     if good:
-        return Message(_title(told[0]), lasted, good)
+        return AlertMessage(_format_title(told[0]), lasted, good)
     cause = alert.cause
     ask = f"wherry why -n {cause.namespace}" if cause.namespace else "wherry why -A"
     if alert.phase == "ended":
-        return Message(_title(told[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good)
+        return AlertMessage(
+            _format_title(told[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good
+        )
     body = body or cause.body or f"{cause.reason}: run '{ask}' for cause and remedy."
-    return Message(_title(told[0]), f"{body}\nSince {since}.", good)
+    return AlertMessage(_format_title(told[0]), f"{body}\nSince {since}.", good)
 
 
-def _title(due: Due) -> str:
+def _format_title(due: DueNotification) -> str:
     return f"{'Resolved' if due.phase == 'ended' else 'Broken'}: {due.alert.cause.title}"
 
 
-def shortened(text: str) -> str:
+def truncate_body(text: str) -> str:
     """Truncate an alert's `text` to `MAX_BODY` bytes of UTF-8, ending with "..." if cut."""
     raw = text.encode(errors="replace")
     return text if len(raw) <= MAX_BODY else raw[: MAX_BODY - 3].decode(errors="ignore") + "..."
 
 
-def without_queries(text: str) -> str:
+def strip_url_secrets(text: str) -> str:
     """Remove the query and the login of each URL in `text`, which may hold keys."""
     return _LOGIN.sub("://", _QUERY.sub("?(hidden)", text))
 
 
-def without_markup(text: str) -> str:
+def neutralize_markdown(text: str) -> str:
     """Replace Markdown characters in `text` by look-alikes, so that chats show it literally.
 
     A zero-width space after `@` ends mentions such as `@everyone`.

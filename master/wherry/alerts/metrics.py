@@ -8,11 +8,11 @@ from prometheus_client import REGISTRY
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from wherry.alerts.decide import Cause
+from wherry.alerts.decide import AlertCause
 
 
-class _Causes(Collector):
-    def __init__(self, causes: Callable[[], Sequence[Cause]]) -> None:
+class _CausesCollector(Collector):
+    def __init__(self, causes: Callable[[], Sequence[AlertCause]]) -> None:
         self._causes = causes
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
@@ -31,9 +31,9 @@ class _Causes(Collector):
 
 
 @contextmanager
-def exported(causes: Callable[[], Sequence[Cause]]) -> Iterator[None]:
+def export_causes_metric(causes: Callable[[], Sequence[AlertCause]]) -> Iterator[None]:
     """Serve `causes()` as the gauge `wherry_broken` at `/metrics` during the `with` block."""
-    collector = _Causes(causes)
+    collector = _CausesCollector(causes)
     REGISTRY.register(collector)
     try:
         yield

@@ -29,12 +29,12 @@ _decode = msgspec.json.Decoder(Meta).decode
 
 
 @dataclass(frozen=True, slots=True)
-class _Kept:
+class _CachedObject:
     metadata: ObjectMeta
     raw: bytes
 
 
-def _keep(raw: bytes) -> _Kept:
+def _decode_for_cache(raw: bytes) -> _CachedObject:
     meta = _decode(raw).metadata
     brief = ObjectMeta(
         name=meta.name,
@@ -42,10 +42,10 @@ def _keep(raw: bytes) -> _Kept:
         uid=meta.uid,
         resource_version=meta.resource_version,
     )
-    return _Kept(brief, bytes(raw))
+    return _CachedObject(brief, bytes(raw))
 
 
-class Mirror:
+class ClusterCache:
     """Informer caches of whole kinds for `wherry why`, each started at its first use.
 
     The event `changed` is set by every change that may alter a diagnosis, and `nodes_changed`
@@ -58,7 +58,7 @@ class Mirror:
         self._api = api
         self._tasks = tasks
         self._rng = rng
-        self._informers: dict[Kind, Informer[_Kept]] = {}
+        self._informers: dict[Kind, Informer[_CachedObject]] = {}
 
     async def list(self, kind: Kind) -> Sequence[bytes]:
         """Return the JSON of all objects of `kind` from the cache, sorted by key.
@@ -68,9 +68,11 @@ class Mirror:
         if kind not in self._informers:
             await self._api.list(kind, limit=1)  # an informer would wait for a kind to be served
         if kind not in self._informers:  # another scan may have come first
-            informer = Informer(self._api, kind, _Kept, rng=self._rng, decode=_keep)
+            informer = Informer(
+                self._api, kind, _CachedObject, rng=self._rng, decode=_decode_for_cache
+            )
             if kind != EVENT:
-                informer.add_listener(self._on_node if kind == NODE else self._on_change)
+                informer.add_listener(self._on_node_change if kind == NODE else self._on_change)
             self._informers[kind] = informer
             self._tasks.create_task(informer.run())
         informer = self._informers[kind]
@@ -78,16 +80,16 @@ class Mirror:
             await informer.synced.wait()
         return [informer.items[key].raw for key in sorted(informer.items)]
 
-    def _on_change(self, _old: _Kept | None, _new: _Kept | None) -> None:
+    def _on_change(self, _old: _CachedObject | None, _new: _CachedObject | None) -> None:
         self.changed.set()
 
-    def _on_node(self, old: _Kept | None, new: _Kept | None) -> None:
+    def _on_node_change(self, old: _CachedObject | None, new: _CachedObject | None) -> None:
         if not old or not new or _HEARTBEAT.sub(b"", old.raw) != _HEARTBEAT.sub(b"", new.raw):
             self.changed.set()
             self.nodes_changed.set()
 
 
-class MirrorReader(RestReader):
+class ClusterCacheReader(RestReader):
     """A reader for `wherry why` that answers cluster-wide lists from informer caches.
 
     It blocks on the event loop of `mirror`, so it must be used from another thread.
@@ -96,7 +98,11 @@ class MirrorReader(RestReader):
     can_prefetch = False
 
     def __init__(
-        self, config: ClientConfig, clock: Clock, mirror: Mirror, loop: asyncio.AbstractEventLoop
+        self,
+        config: ClientConfig,
+        clock: Clock,
+        mirror: ClusterCache,
+        loop: asyncio.AbstractEventLoop,
     ) -> None:
         super().__init__(config, clock)
         self._mirror = mirror

@@ -12,10 +12,10 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.alerts import decide, destinations, secrets
-from wherry.alerts.decide import Alert, Cause, Due, Unknown
-from wherry.alerts.destinations import Destination
-from wherry.alerts.message import TEST, Message, format_message
-from wherry.alerts.settings import Settings
+from wherry.alerts.decide import Alert, AlertCause, DueNotification, UnobservedScope
+from wherry.alerts.destinations import AlertDestination
+from wherry.alerts.message import TEST, AlertMessage, format_message
+from wherry.alerts.settings import AlertSettings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
 from wherry.client.api import Api
@@ -28,7 +28,7 @@ _TURN_S: Final = 5.0
 """After this time of sending, the leader first looks whether something more urgent has come."""
 
 
-class Test(msgspec.Struct, frozen=True):
+class TestMessageResult(msgspec.Struct, frozen=True):
     """The result of the last test message: for each destination, why it failed or "".
 
     `request` is the value of the annotation that asked for the test.
@@ -39,7 +39,7 @@ class Test(msgspec.Struct, frozen=True):
     mistakes: Sequence[str] = ()
 
 
-class State(msgspec.Struct, frozen=True):
+class NotifierState(msgspec.Struct, frozen=True):
     """The stored state that a new alerts leader resumes from.
 
     `sent_s` has the times of recent messages by `DESTINATION/LANE`, for the rate limit.
@@ -47,19 +47,19 @@ class State(msgspec.Struct, frozen=True):
 
     alerts: list[Alert] = []
     sent_s: Mapping[str, list[float]] = {}
-    test: Test = Test()
+    test: TestMessageResult = TestMessageResult()
 
 
-def parse_state(secret: secrets.Secret) -> State:
+def parse_state(secret: secrets.Secret) -> NotifierState:
     """Decode the alert state from its Secret; if it is unreadable, return an empty state.
 
     Messages that were already sent are then sent again.
     """
     try:
-        return msgspec.json.decode(secret.data.get(KEY, b"{}"), type=State)
+        return msgspec.json.decode(secret.data.get(KEY, b"{}"), type=NotifierState)
     except msgspec.DecodeError as error:
         log.warning("ignoring the Secret %s: %s", SECRET, error)
-        return State()
+        return NotifierState()
 
 
 class Notifier:
@@ -83,21 +83,25 @@ class Notifier:
         clock: Clock,
         recorded: secrets.Secret,
         alone: Callable[[], bool],
-        word: Callable[[Cause], Awaitable[str]],
+        word: Callable[[AlertCause], Awaitable[str]],
     ) -> None:
         self.state = self._recorded = parse_state(recorded)
-        self.failures: dict[Destination, str] = {}
+        self.failures: dict[AlertDestination, str] = {}
         self._api = api
         self._clock = clock
         self._alone = alone
         self._word = word
-        self._causes: dict[str, Cause] = {}
+        self._causes: dict[str, AlertCause] = {}
         self._cluster = ""
         self._revision = recorded.metadata.resource_version
-        self._retry_at_s: dict[Destination, float] = {}
+        self._retry_at_s: dict[AlertDestination, float] = {}
 
-    async def step(
-        self, settings: Settings, causes: Sequence[Cause], unknown: Unknown, test: str
+    async def update_and_notify(
+        self,
+        settings: AlertSettings,
+        causes: Sequence[AlertCause],
+        unknown: UnobservedScope,
+        test: str,
     ) -> None:
         """Update the alerts with the current problems, `causes`, and send the due messages.
 
@@ -107,51 +111,59 @@ class Notifier:
             ConflictError: another leader has written; this object is of no more use.
             StatusError, UnavailableError: the state cannot be recorded.
         """
-        targets = [Destination(number, url) for number, url in enumerate(settings.urls, 1)]
+        targets = [AlertDestination(number, url) for number, url in enumerate(settings.urls, 1)]
         self._cluster, now_s = settings.cluster, self._clock.now()
         self._causes = {cause.key: cause for cause in causes}
-        alerts = decide.observe(
+        alerts = decide.advance_alerts(
             self.state.alerts, causes, unknown=unknown, now_s=now_s, for_s=settings.for_s
         )
-        alerts = decide.forget(alerts, [each.id for each in targets], now_s)
-        await self._record(replace(self.state, alerts=alerts))
+        alerts = decide.drop_ended_alerts(alerts, [each.id for each in targets], now_s)
+        await self._save_state(replace(self.state, alerts=alerts))
         self.failures = {
-            each: self.failures[each] if each in self.failures else await _check(each)
+            each: self.failures[each]
+            if each in self.failures
+            else await _why_destination_unusable(each)
             for each in targets
         }
         if test not in ("", self.state.test.request):
-            await self._test(test, targets, settings)
+            await self._send_test_message(test, targets, settings)
         for destination in targets:
             if self._clock.monotonic() >= self._retry_at_s.get(destination, 0):
                 await self._send_due(destination)
 
-    async def _send_due(self, destination: Destination) -> None:
+    async def _send_due(self, destination: AlertDestination) -> None:
         prefix, until_s = f"{destination.id}/", self._clock.monotonic() + _TURN_S
         while self._clock.monotonic() < until_s:
             state, now_s = self.state, self._clock.now()
-            sent_s = {key: decide.recent(times, now_s) for key, times in state.sent_s.items()}
+            sent_s = {
+                key: decide.sends_in_window(times, now_s) for key, times in state.sent_s.items()
+            }
             sent_s = {key: times for key, times in sent_s.items() if times}
             own = {
                 k.removeprefix(prefix): times for k, times in sent_s.items() if k.startswith(prefix)
             }
-            lane, told = decide.next_message(decide.due(state.alerts, destination.id), own, now_s)
-            if not told or not await self._send(destination, await self._message(told)):
+            lane, told = decide.next_message(
+                decide.due_notifications(state.alerts, destination.id), own, now_s
+            )
+            if not told or not await self._send_message(
+                destination, await self._build_message(told)
+            ):
                 return
             sent_s[prefix + lane] = [*own.get(lane, ()), now_s][-decide.MAX_MESSAGES :]
-            alerts = decide.record(state.alerts, destination.id, told)
-            await self._record(replace(state, alerts=alerts, sent_s=sent_s))
+            alerts = decide.mark_delivered(state.alerts, destination.id, told)
+            await self._save_state(replace(state, alerts=alerts, sent_s=sent_s))
 
-    async def _message(self, told: Sequence[Due]) -> Message:
+    async def _build_message(self, told: Sequence[DueNotification]) -> AlertMessage:
         alert = told[0].alert
         cause = self._causes.get(alert.cause.key)
         if len(told) > 1 or alert.phase == "ended" or cause is None:
             return format_message(told)
         return format_message(told, cause.body or await self._word(cause))
 
-    async def _send(self, destination: Destination, message: Message) -> bool:
+    async def _send_message(self, destination: AlertDestination, message: AlertMessage) -> bool:
         if self._cluster:
-            message = Message(f"({self._cluster}) {message.title}", message.body, message.good)
-        failure = await asyncio.to_thread(destinations.send, destination, message)
+            message = AlertMessage(f"({self._cluster}) {message.title}", message.body, message.good)
+        failure = await asyncio.to_thread(destinations.send_message, destination, message)
         if not failure:
             log.info("sent", extra={"to": destination, "title": message.title})
         elif failure != self.failures.get(destination):
@@ -160,24 +172,30 @@ class Notifier:
         self._retry_at_s[destination] = self._clock.monotonic() + RETRY_S if failure else 0
         return not failure
 
-    async def _test(self, request: str, targets: Sequence[Destination], settings: Settings) -> None:
+    async def _send_test_message(
+        self, request: str, targets: Sequence[AlertDestination], settings: AlertSettings
+    ) -> None:
         failures = {}
         for destination in targets:
-            await self._send(destination, TEST)
+            await self._send_message(destination, TEST)
             failures[str(destination)] = self.failures[destination]
         if settings.heartbeat:
             failures["heartbeat"] = await asyncio.to_thread(
                 destinations.call_heartbeat, settings.heartbeat
             )
-        await self._record(replace(self.state, test=Test(request, failures, settings.mistakes)))
+        await self._save_state(
+            replace(self.state, test=TestMessageResult(request, failures, settings.mistakes))
+        )
 
-    async def _record(self, state: State) -> None:
+    async def _save_state(self, state: NotifierState) -> None:
         self.state = state
         if state == self._recorded:
             return
         try:
             value = msgspec.json.encode(state)
-            self._revision = await secrets.write(self._api, SECRET, KEY, value, self._revision)
+            self._revision = await secrets.write_secret_key(
+                self._api, SECRET, KEY, value, self._revision
+            )
         except ConflictError:
             if not self._alone():
                 raise
@@ -189,5 +207,5 @@ class Notifier:
             self._recorded = state
 
 
-async def _check(destination: Destination) -> str:
-    return await asyncio.to_thread(destinations.check, destination)
+async def _why_destination_unusable(destination: AlertDestination) -> str:
+    return await asyncio.to_thread(destinations.why_unusable, destination)

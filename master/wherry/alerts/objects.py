@@ -19,10 +19,10 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from wherry.alerts.cause import cause_of, word
-from wherry.alerts.decide import Cause, Unknown
-from wherry.alerts.mirror import Mirror, MirrorReader
-from wherry.alerts.settings import Settings
+from wherry.alerts.cause import cause_from_problem, format_alert_text
+from wherry.alerts.decide import AlertCause, UnobservedScope
+from wherry.alerts.mirror import ClusterCache, ClusterCacheReader
+from wherry.alerts.settings import AlertSettings
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.kinds import ENDPOINT_SLICE, NODE
@@ -31,11 +31,11 @@ from wherry.client.api import Api
 from wherry.client.interactive.failover import SERVER_NAME, servers_of
 from wherry.client.kubeconfig import ClientConfig
 from wherry.control.explanation import BROKEN, HINT
-from wherry.explain.ask import judge
+from wherry.explain.ask import explain_state
 from wherry.explain.reader import CachedReader, Source
-from wherry.explain.survey import Problem, key_of, survey
-from wherry.process.trouble import Trouble
-from wherry.system.memory import give_back
+from wherry.explain.survey import SurveyProblem, root_cause_key, run_survey
+from wherry.process.trouble import FailureLogger
+from wherry.system.memory import trim_heap
 
 log = logging.getLogger(__name__)
 OBJECTS: Final = "objects"
@@ -52,18 +52,18 @@ _NOT_ASKED: Final[tuple[Source, ...]] = ("recent output", "files", "requests")
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
+class ScanResult:
     """The result of one scan: the broken things by key, and what could not be observed.
 
     `settled` means that `wherry why` found nothing more serious than hints.
     """
 
-    found: dict[str, tuple[Cause, Problem]]
-    unknown: Unknown = field(default_factory=Unknown)
+    found: dict[str, tuple[AlertCause, SurveyProblem]]
+    unknown: UnobservedScope = field(default_factory=UnobservedScope)
     settled: bool = False
 
 
-class Objects:
+class ObjectScanner:
     """Repeatedly scans the cluster's objects for problems that should raise alerts.
 
     Attributes:
@@ -76,46 +76,46 @@ class Objects:
         clock: Clock,
         rng: Random,
         rest: ClientConfig,
-        settings: Callable[[], Settings],
+        settings: Callable[[], AlertSettings],
     ) -> None:
-        self.trouble = Trouble(log, "the cluster can be read again")
+        self.trouble = FailureLogger(log, "the cluster can be read again")
         self._api = api
         self._clock = clock
         self._rng = rng
         self._own = self._rest = rest
         self._settings = settings
-        self._scans: dict[str, Scan] = {}
+        self._scans: dict[str, ScanResult] = {}
 
     @property
-    def readable(self) -> bool:
+    def last_scan_succeeded(self) -> bool:
         """Whether the last scan of all objects has succeeded."""
         return OBJECTS in self._scans
 
-    def look(self) -> tuple[list[Cause], Unknown]:
+    def latest_observations(self) -> tuple[list[AlertCause], UnobservedScope]:
         """Return the causes of the last scans, and what these could not observe."""
-        objects, nodes = (self._scans.get(each, Scan({})) for each in (OBJECTS, NODES))
+        objects, nodes = (self._scans.get(each, ScanResult({})) for each in (OBJECTS, NODES))
         found = objects.found
         if NODES in self._scans:  # the other scan may be minutes old
-            found = {key: each for key, each in found.items() if not _is_of_node(each[1])}
+            found = {key: each for key, each in found.items() if not _is_node_problem(each[1])}
         causes = [cause for cause, _ in (found | nodes.found).values()]
         unread = frozenset({OBJECTS, NODES} - self._scans.keys())
-        return causes, Unknown(unread, objects.unknown.objects, objects.unknown.reasons)
+        return causes, UnobservedScope(unread, objects.unknown.objects, objects.unknown.reasons)
 
-    async def word(self, cause: Cause) -> str:
+    async def current_alert_text(self, cause: AlertCause) -> str:
         """Return the text for `cause` as it is now; "" if it is gone, or cannot be read in time."""
-        scans = (self._scans.get(each, Scan({})) for each in (OBJECTS, NODES))
+        scans = (self._scans.get(each, ScanResult({})) for each in (OBJECTS, NODES))
         problem = next(
             (scan.found[cause.key][1] for scan in scans if cause.key in scan.found), None
         )
         if problem is None:
             return ""
 
-        def worded() -> str:
-            with self._reader() as reader:
-                return word(problem, cause, reader, logs=self._settings().logs)
+        def read_and_format() -> str:
+            with self._open_reader() as reader:
+                return format_alert_text(problem, cause, reader, logs=self._settings().logs)
 
         try:
-            return await asyncio.wait_for(asyncio.to_thread(worded), _WORDING_S)
+            return await asyncio.wait_for(asyncio.to_thread(read_and_format), _WORDING_S)
         except Exception:  # a message without a text is better than none
             log.warning("cannot word %s", cause.key, exc_info=True)
             return ""
@@ -123,49 +123,49 @@ class Objects:
     async def run(self) -> None:
         """Scan the cluster repeatedly, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            self._mirror = Mirror(self._api, tasks, self._rng)
+            self._mirror = ClusterCache(self._api, tasks, self._rng)
             self._loop = asyncio.get_running_loop()
-            tasks.create_task(self._scan_nodes())
-            await self._scan_objects()
+            tasks.create_task(self._node_scan_loop())
+            await self._object_scan_loop()
 
-    async def _scan_objects(self) -> None:
+    async def _object_scan_loop(self) -> None:
         changed = self._mirror.changed
         for look in count():
             changed.clear()
             settled, cpu_s = False, 0.0
             try:
-                self._scans[OBJECTS], cpu_s = await asyncio.to_thread(self._timed_survey)
+                self._scans[OBJECTS], cpu_s = await asyncio.to_thread(self._timed_object_scan)
                 settled = self._scans[OBJECTS].settled
-                self.trouble.succeeded()
+                self.trouble.record_success()
             except (
                 Exception
             ) as error:  # an object that breaks the survey must not end the nodes' scan
                 self._scans.pop(OBJECTS, None)
                 if not isinstance(error, WherryError | TimeoutError) and not self.trouble.message:
                     log.exception("the scan of the cluster failed")
-                self.trouble.failed(f"cannot read the cluster: {error}")
+                self.trouble.record_failure(f"cannot read the cluster: {error}")
                 await self._change_server(look)
-            busy_s = max(self._least_pause_s(), min(BUSY_FACTOR * cpu_s, MAX_PAUSE_S))
+            busy_s = max(self._min_pause_s(), min(BUSY_FACTOR * cpu_s, MAX_PAUSE_S))
             idle_s = min(MAX_PAUSE_S, max(IDLE_S, IDLE_FACTOR * cpu_s))
             await asyncio.sleep(busy_s)
             if settled:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(changed.wait(), idle_s - busy_s)
 
-    async def _scan_nodes(self) -> None:
+    async def _node_scan_loop(self) -> None:
         changed = self._mirror.nodes_changed
         while True:
             changed.clear()
             try:
-                self._scans[NODES] = await asyncio.to_thread(self._survey_nodes)
+                self._scans[NODES] = await asyncio.to_thread(self._scan_nodes_once)
             except (WherryError, TimeoutError):  # the other scan reports it
                 self._scans.pop(NODES, None)
                 changed.set()
-            await asyncio.sleep(self._least_pause_s())
+            await asyncio.sleep(self._min_pause_s())
             with suppress(TimeoutError):
                 await asyncio.wait_for(changed.wait(), IDLE_S)
 
-    def _least_pause_s(self) -> float:
+    def _min_pause_s(self) -> float:
         return max(1.0, min(BUSY_S, self._settings().for_s / 4))
 
     async def _change_server(self, turn: int) -> None:
@@ -180,39 +180,41 @@ class Objects:
             self._rest = [self._own, *others][turn % (1 + len(others))]
 
     @contextmanager
-    def _reader(self) -> Iterator[CachedReader]:
-        with closing(MirrorReader(self._rest, self._clock, self._mirror, self._loop)) as server:
+    def _open_reader(self) -> Iterator[CachedReader]:
+        with closing(
+            ClusterCacheReader(self._rest, self._clock, self._mirror, self._loop)
+        ) as server:
             yield CachedReader(server, without=_NOT_ASKED)
 
-    def _timed_survey(self) -> tuple[Scan, float]:
+    def _timed_object_scan(self) -> tuple[ScanResult, float]:
         began_s = time.thread_time()
-        with self._reader() as reader:
+        with self._open_reader() as reader:
             scan = scan_objects(reader, self._settings())
         del reader
         gc.collect()  # the decoded objects hang in cycles, and an idle process collects too late
-        give_back()
+        trim_heap()
         return scan, time.thread_time() - began_s
 
-    def _survey_nodes(self) -> Scan:
-        with self._reader() as reader:
+    def _scan_nodes_once(self) -> ScanResult:
+        with self._open_reader() as reader:
             return scan_nodes(reader)
 
 
-def _is_of_node(problem: Problem) -> bool:
+def _is_node_problem(problem: SurveyProblem) -> bool:
     return problem.answer.about.kind == NODE and problem.answer.reason in _OF_NODES
 
 
-def scan_objects(reader: CachedReader, settings: Settings) -> Scan:
+def scan_objects(reader: CachedReader, settings: AlertSettings) -> ScanResult:
     """Find what `wherry why -A` calls broken."""
-    problems = survey(reader, evidence=False, custom=False).problems
+    problems = run_survey(reader, evidence=False, custom=False).problems
     found = {
-        problem.key: (cause_of(OBJECTS, problem, reader), problem)
+        problem.key: (cause_from_problem(OBJECTS, problem, reader), problem)
         for problem in problems
         if problem.answer.state == BROKEN
         and problem.answer.about.namespace not in settings.ignored_namespaces
     }
     lost = (problem for problem in problems if problem.answer.reason == "NodeNotReady")
-    unknown = Unknown(
+    unknown = UnobservedScope(
         objects=frozenset((ref.namespace, str(ref)) for each in lost for ref in each.affected),
         reasons=frozenset(
             (namespace, "NotListening")
@@ -220,15 +222,15 @@ def scan_objects(reader: CachedReader, settings: Settings) -> Scan:
             if source == "sockets"
         ),
     )
-    return Scan(found, unknown, all(problem.answer.state == HINT for problem in problems))
+    return ScanResult(found, unknown, all(problem.answer.state == HINT for problem in problems))
 
 
-def scan_nodes(reader: CachedReader) -> Scan:
+def scan_nodes(reader: CachedReader) -> ScanResult:
     """Find the broken nodes, under the keys that `scan_objects` gives them."""
     found = {}
-    for node in reader.all(NODE, Meta):
-        answer = judge(NODE, node.metadata.name, "", reader)
+    for node in reader.list_objects(NODE, Meta):
+        answer = explain_state(NODE, node.metadata.name, "", reader)
         if answer.state == BROKEN and answer.reason in _OF_NODES:
-            problem = Problem(answer, (), key_of(answer, reader))
-            found[problem.key] = cause_of(NODES, problem, reader), problem
-    return Scan(found)
+            problem = SurveyProblem(answer, (), root_cause_key(answer, reader))
+            found[problem.key] = cause_from_problem(NODES, problem, reader), problem
+    return ScanResult(found)

@@ -23,7 +23,7 @@ class Secret(msgspec.Struct, frozen=True):
     data: Mapping[str, bytes] = {}
 
 
-async def read(api: Api, name: str) -> Secret:
+async def read_secret(api: Api, name: str) -> Secret:
     """Return the Secret `name` of `kube-system`; an empty Secret if it does not exist."""
     try:
         return msgspec.json.decode(await api.get(SECRET, name, NAMESPACE), type=Secret)
@@ -31,7 +31,9 @@ async def read(api: Api, name: str) -> Secret:
         return Secret()
 
 
-async def write(api: Api, name: str, key: str, value: bytes | None, revision: str = "") -> str:
+async def write_secret_key(
+    api: Api, name: str, key: str, value: bytes | None, revision: str = ""
+) -> str:
     """Set `key` in a Secret of `kube-system`, and return the Secret's new resourceVersion.
 
     A `value` of None removes the key. A missing Secret is created.

@@ -16,7 +16,7 @@ _KEYS: Final = ("urls", "heartbeat", "for", "logs", "cluster", "ignore-namespace
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class AlertSettings:
     """The user's alert settings; `mistakes` describes invalid ones.
 
     A mistake never quotes a URL, since that may hold a password.
@@ -31,12 +31,12 @@ class Settings:
     ignored_namespaces: frozenset[str] = frozenset()
 
 
-def parse_settings(data: Mapping[str, bytes]) -> Settings:
+def parse_settings(data: Mapping[str, bytes]) -> AlertSettings:
     """Parse the data of the Secret `wherry-alerts`.
 
     An invalid value is replaced by its default, and is reported in `mistakes`.
     """
-    text = {key: _decode(value).strip() for key, value in data.items()}
+    text = {key: _decode_text(value).strip() for key, value in data.items()}
     mistakes = [
         f"the key {key!r} is unknown, the keys are {', '.join(_KEYS)}"
         for key in sorted(text.keys() - _KEYS)
@@ -59,7 +59,7 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
     logs = text.get("logs", "false").lower()
     if logs not in ("true", "false"):
         mistakes.append("'logs' must be true or false")
-    return Settings(
+    return AlertSettings(
         urls=urls,
         heartbeat=heartbeat,
         for_s=for_s,
@@ -70,7 +70,7 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
     )
 
 
-def _decode(value: bytes) -> str:
+def _decode_text(value: bytes) -> str:
     """Decode text as UTF-16 if it has that byte order mark (PowerShell), else as UTF-8."""
     wide = value.startswith((b"\xff\xfe", b"\xfe\xff"))
     return value.decode("utf-16" if wide else "utf-8-sig", errors="replace")

@@ -22,32 +22,32 @@ from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenC
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import TransformingStore
-from wherry.apiserver.history.database import Database
+from wherry.apiserver.history.database import HistoryDatabase
 from wherry.apiserver.history.flags import IN_MEMORY, HistoryFlags
-from wherry.apiserver.history.recorder import Recorder
+from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
-from wherry.apiserver.serving.access_flags import AccessFlags, set_up
+from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
-from wherry.apiserver.serving.retired import RetiredGuard
+from wherry.apiserver.serving.retired import RetiredCredentialGuard
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
 from wherry.apiserver.tunnel.agent import Dialer
 from wherry.http.message import DEFAULT_LIMITS, Limits
-from wherry.kinds.pod_network import network_config
+from wherry.kinds.pod_network import initial_network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.flags import FILE, PORT, Flag, duration_s
+from wherry.process.flags import FILE, PORT, Flag, parse_duration_flag
 from wherry.process.neighbours import NeighbourFlags
-from wherry.process.run import ProcessOptions, Runtime, run
-from wherry.process.supervisor import Child, Supervisor
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
+from wherry.process.supervisor import ChildSpec, Supervisor
 from wherry.store import retired
 from wherry.store.kv import Store
-from wherry.system.memory import keep_freed
+from wherry.system.memory import set_trim_threshold
 from wherry.system.text import read_text
 
 log = logging.getLogger(__name__)
@@ -64,15 +64,15 @@ _NO_TOKENS = (
 )
 
 
-def _seconds(text: str) -> float:
-    seconds = duration_s(text)
+def _parse_positive_duration(text: str) -> float:
+    seconds = parse_duration_flag(text)
     if seconds <= 0:
         raise click.BadParameter(f"{text} is not more than 0s")
     return seconds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class ApiServerFlags:
     """The flags of `wherry apiserver`, named as kube-apiserver's."""
 
     advertise_address: Annotated[
@@ -209,7 +209,7 @@ class Flags:
         float,
         "Timeout of requests other than watch, log, exec and port-forward; then 504 Timeout. A "
         "client's ?timeout= may only be shorter.",
-        Flag(default="1m0s", metavar="DURATION", parse=_seconds),
+        Flag(default="1m0s", metavar="DURATION", parse=_parse_positive_duration),
     ]
     min_request_timeout: Annotated[
         int,
@@ -231,24 +231,24 @@ class Flags:
 
 
 @process_command("apiserver")
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: ApiServerFlags) -> None:
     """Serve the Kubernetes API (REST and gRPC) over a store."""
     if flags.workers > 1 and 0 in (flags.secure_port, flags.grpc_port):
         raise click.UsageError("--workers needs fixed ports: none of them may be 0")
 
-    keep_freed(_KEPT_BYTES)
+    set_trim_threshold(_KEPT_BYTES)
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         with open_audit_log(flags.audit, clock=runtime.clock, rng=runtime.rng) as audit:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(serve(flags, runtime, audit))
                 if flags.workers > 1 and not flags.sibling:
-                    tasks.create_task(_siblings(flags.workers - 1, runtime.rng).run())
+                    tasks.create_task(_sibling_supervisor(flags.workers - 1, runtime.rng).run())
 
     run(main, process)
 
 
-def _siblings(count: int, rng: Random) -> Supervisor:
+def _sibling_supervisor(count: int, rng: Random) -> Supervisor:
     """Return a supervisor for `count` more API server processes with this command line.
 
     All workers listen on the same ports (SO_REUSEPORT), and the kernel gives each new connection to
@@ -257,27 +257,31 @@ def _siblings(count: int, rng: Random) -> Supervisor:
     """
     argv = [sys.executable, "-m", "wherry.cli", *sys.argv[1:], "--sibling", "--health-port", "0"]
     return Supervisor(
-        [Child(f"worker-{number + 2}", argv, log_file=None) for number in range(count)], rng=rng
+        [ChildSpec(f"worker-{number + 2}", argv, log_file=None) for number in range(count)], rng=rng
     )
 
 
-async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -> None:
+async def serve(
+    flags: ApiServerFlags, runtime: ProcessRuntime, audit: AuditLog | None = None
+) -> None:
     """Build an API server from flags and run it.
 
     Raises:
         ConfigError: a flag or a file cannot work.
     """
-    _tls(flags).check()
+    _serving_tls(flags).check()
     config = registry_config(flags)
-    async with assembled(flags, config, bootstrap_config(flags, config), runtime, audit) as server:
+    async with open_api_server(
+        flags, config, bootstrap_config(flags, config), runtime, audit
+    ) as server:
         await server.run()
 
 
-def _tls(flags: Flags) -> TlsFiles:
+def _serving_tls(flags: ApiServerFlags) -> TlsFiles:
     return TlsFiles(flags.tls_cert_file, flags.tls_private_key_file, flags.client_ca_file)
 
 
-def _etcd_tls(flags: Flags) -> TlsFiles | None:
+def _etcd_tls(flags: ApiServerFlags) -> TlsFiles | None:
     if flags.etcd_certfile and flags.etcd_keyfile and flags.etcd_cafile:
         return TlsFiles(flags.etcd_certfile, flags.etcd_keyfile, flags.etcd_cafile)
     if flags.etcd_certfile or flags.etcd_keyfile or flags.etcd_cafile:
@@ -285,14 +289,14 @@ def _etcd_tls(flags: Flags) -> TlsFiles | None:
     return None
 
 
-def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
+def bootstrap_config(flags: ApiServerFlags, config: RegistryConfig) -> BootstrapConfig:
     """Return the configuration of the objects created at start-up, such as Service `kubernetes`."""
     return BootstrapConfig(
-        advertise_address=_address(flags.advertise_address, "--advertise-address"),
+        advertise_address=_parse_ip_flag(flags.advertise_address, "--advertise-address"),
         secure_port=flags.secure_port,
         service_cidr=config.service_cidr,
         dns_ip=config.dns_ip if flags.dns_service else "",
-        network=network_config(flags.cluster_cidr),
+        network=initial_network_config(flags.cluster_cidr),
         ca=read_text(flags.client_ca_file),
         ca_file=flags.client_ca_file,
         grpc_port=flags.grpc_port,
@@ -301,11 +305,11 @@ def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
 
 
 @asynccontextmanager
-async def assembled(
-    flags: Flags,
+async def open_api_server(
+    flags: ApiServerFlags,
     config: RegistryConfig,
     first: BootstrapConfig,
-    runtime: Runtime,
+    runtime: ProcessRuntime,
     audit: AuditLog | None,
     *,
     dialer: Dialer | None = None,
@@ -314,12 +318,12 @@ async def assembled(
 
     Background tasks, such as the gate's and the disk space monitor, run until the block ends.
     """
-    tls = _tls(flags)
+    tls = _serving_tls(flags)
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)
     clock, rng = runtime.clock, runtime.rng
     endpoints = [url for value in flags.store for url in value.split(",") if url]
-    encryption = Encryption(flags.encryption_provider_config)
+    encryption = EncryptionPolicy(flags.encryption_provider_config)
     opened = open_store(
         endpoints,
         tls,
@@ -329,27 +333,31 @@ async def assembled(
         etcd=_etcd_tls(flags),
         holds=flags.etcd_holds,
     )
-    await opened.prepare()
+    await opened.seed_memory_store()
     plain = TransformingStore(
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects
     )
     space = SpaceMonitor(opened.store, socket_directory(endpoints))
-    runtime.health.add_problem("store", space.own_problem)
+    runtime.health.add_problem("store", space.health_problem)
     store = MonitoredStore(plain, space)
     own = MonitoredStore(plain, space, essential=True)  # default roles, this master's address
     registry = Registry(store, clock=clock, rng=rng, config=config)
-    gate = set_up(flags.access, registry, own, ca_file=flags.client_ca_file, clock=clock, rng=rng)
+    gate = build_access_gate(
+        flags.access, registry, own, ca_file=flags.client_ca_file, clock=clock, rng=rng
+    )
     recorder = None
     if flags.keeps_history:
         directory = None if flags.history_dir == IN_MEMORY else Path(flags.history_dir)
-        recorder = Recorder(plain, Database(directory), encryption, flags.history, clock)
+        recorder = HistoryRecorder(
+            plain, HistoryDatabase(directory), encryption, flags.history, clock
+        )
     server = ApiServer(
         ServerConfig(
             tls=tls,
             agent_tls=_agent_tls(flags, tls),
-            bind_address=_address(flags.bind_address, "--bind-address"),
+            bind_address=_parse_ip_flag(flags.bind_address, "--bind-address"),
             floating_addresses=[
-                _address(each, "--floating-address")
+                _parse_ip_flag(each, "--floating-address")
                 for each in dict.fromkeys(flags.floating_address)
                 if each
             ],
@@ -379,22 +387,25 @@ async def assembled(
         dialer=dialer,
         rng=rng,
         audit=audit,
-        warning=space.problem,
+        warning=space.why_writes_refused,
         recorder=recorder,
-        raft=opened.survey.ask if opened.survey else None,
+        raft=opened.survey.fetch_statuses if opened.survey else None,
     )
-    for name in server.checks():
-        runtime.health.add_check(name, partial(_check, server, name))
+    for name in server.readiness_checks():
+        runtime.health.add_check(name, partial(_readiness_failure, server, name))
     try:
         async with asyncio.TaskGroup() as tasks:
-            beside = [tasks.create_task(_settle(registry)), tasks.create_task(gate.run())]
+            beside = [
+                tasks.create_task(_freeze_gc_after_sync(registry)),
+                tasks.create_task(gate.run()),
+            ]
             beside.append(tasks.create_task(space.run()))
             if opened.reload is not None:
                 beside.append(tasks.create_task(opened.reload.run()))
             try:
                 if flags.refuse_retired_credentials:
                     _ = server.grpc  # loads the library while the store elects its leader
-                    guard = await _not_retired(flags, opened.store, runtime)
+                    guard = await _check_keys_not_retired(flags, opened.store, runtime)
                     beside.append(tasks.create_task(guard.run()))
                 yield server
             finally:
@@ -406,15 +417,19 @@ async def assembled(
         await store.close()
 
 
-async def _not_retired(flags: Flags, store: Store, runtime: Runtime) -> RetiredGuard:
+async def _check_keys_not_retired(
+    flags: ApiServerFlags, store: Store, runtime: ProcessRuntime
+) -> RetiredCredentialGuard:
     keys, tokens = flags.service_account_signing_key_file, flags.access.token_auth_file
-    guard = RetiredGuard(store, partial(retired.of_files, flags.client_ca_file, keys, tokens))
-    runtime.health.add_check("credentials", guard.failure)
-    await guard.confirmed()
+    guard = RetiredCredentialGuard(
+        store, partial(retired.file_fingerprints, flags.client_ca_file, keys, tokens)
+    )
+    runtime.health.add_check("credentials", guard.why_not_serving)
+    await guard.wait_until_confirmed()
     return guard
 
 
-async def _settle(registry: Registry) -> None:
+async def _freeze_gc_after_sync(registry: Registry) -> None:
     """Once the caches have synced, call `gc.freeze()`, so that Python's GC skips start-up objects.
 
     A collection that walked all tables, schemas and caches took 40 ms and more, during which every
@@ -425,11 +440,11 @@ async def _settle(registry: Registry) -> None:
     gc.freeze()
 
 
-def _check(server: ApiServer, name: str) -> str | None:
-    return server.checks()[name] or None
+def _readiness_failure(server: ApiServer, name: str) -> str | None:
+    return server.readiness_checks()[name] or None
 
 
-def registry_config(flags: Flags) -> RegistryConfig:
+def registry_config(flags: ApiServerFlags) -> RegistryConfig:
     """Build the `RegistryConfig` from the API server's flags.
 
     Raises:
@@ -448,7 +463,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
         )
     key_file = flags.service_account_signing_key_file
     return RegistryConfig(
-        admission=flags.admission.config(),
+        admission=flags.admission.load_config(),
         service_cidr=",".join(map(str, ranges)),
         node_ports=(int(first), int(last)),
         dns_ip=str(ranges[0][DNS_OFFSET]),
@@ -462,7 +477,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
     )
 
 
-def _agent_tls(flags: Flags, tls: TlsFiles) -> TlsFiles:
+def _agent_tls(flags: ApiServerFlags, tls: TlsFiles) -> TlsFiles:
     certificate, key = flags.kubelet_client_certificate, flags.kubelet_client_key
     if certificate is None and key is None:
         return tls
@@ -473,7 +488,7 @@ def _agent_tls(flags: Flags, tls: TlsFiles) -> TlsFiles:
     return files
 
 
-def _address(text: str, flag: str) -> str:
+def _parse_ip_flag(text: str, flag: str) -> str:
     try:
         return str(ipaddress.ip_address(text))
     except ValueError as error:

@@ -12,42 +12,44 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.apiserver.access.gate import Gate, acting, authorize
-from wherry.apiserver.access.sessions import Sessions
-from wherry.apiserver.audit.event import DECISION, REASON, Record
+from wherry.apiserver.access.gate import AuthGate, effective_user, require_authorized
+from wherry.apiserver.access.sessions import LongRunningSessions
+from wherry.apiserver.audit.event import DECISION, REASON, AuditRecord
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import Stage
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.flowcontrol.pace import Pace, goes_first
+from wherry.apiserver.flowcontrol.pace import RequestPacer, skips_pacing
 from wherry.apiserver.flowcontrol.schemas import Flow
 from wherry.apiserver.long_work import QUEUE
-from wherry.apiserver.verbs import ApiRequest, Attributes, User
+from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})
 """Subresources whose requests last as long as their clients like; as watches, they take no seat."""
 
 
-class Filters:
+class RequestFilters:
     """The audit, impersonation, flow control and authorization steps for each request.
 
     Audit and flow control (API Priority and Fairness) are optional.
     """
 
     def __init__(
-        self, gate: Gate, audit: AuditLog | None = None, flows: FlowControl | None = None
+        self, gate: AuthGate, audit: AuditLog | None = None, flows: FlowControl | None = None
     ) -> None:
         self._gate = gate
-        self.log: Callable[[Record, Stage], None] = audit.log if audit else lambda *_: None
+        self.log: Callable[[AuditRecord, Stage], None] = (
+            audit.log_stage if audit else lambda *_: None
+        )
         """Tells the audit log that a request has reached a stage."""
         self._flows = flows
-        self.pace = Pace()
-        self.sessions = Sessions()
+        self.pace = RequestPacer()
+        self.sessions = LongRunningSessions()
         self.audited = audit is not None
-        """Whether a `Record` needs more than its attributes."""
+        """Whether a `AuditRecord` needs more than its attributes."""
 
-    async def enter(
+    async def begin_request(
         self,
-        record: Record,
+        record: AuditRecord,
         user: User,
         headers: Iterable[tuple[str, str]],
         request: ApiRequest | None,
@@ -61,14 +63,14 @@ class Filters:
             request: The parsed request, whose user is set; None if it names no served resource.
 
         Returns:
-            The seat, which the caller must pass to `leave`; None if the request needs no seat.
+            The seat, which the caller must pass to `release_seat`; None if the request needs no seat.
 
         Raises:
             StatusError: the user may not impersonate, or gets no seat.
         """
         record.user, asked = user, record.asked
         self.log(record, "RequestReceived")
-        acts_as = acting(self._gate, user, headers, asked)
+        acts_as = effective_user(self._gate, user, headers, asked)
         if acts_as is not user:
             record.impersonated = acts_as
         if request is not None:
@@ -76,30 +78,34 @@ class Filters:
             request.authenticated = user.name
             if request.verb in ("update", "patch"):
                 create = replace(request.attributes, verb="create")
-                request.may_create = partial(authorize, self._gate, acts_as, create)
+                request.may_create = partial(require_authorized, self._gate, acts_as, create)
         QUEUE.set(asked.namespace or user.name)
-        if not goes_first(asked):
-            await self.pace.begin()
+        if not skips_pacing(asked):
+            await self.pace.wait_to_start()
         if asked.verb == "watch" or asked.subresource in _LONG_RUNNING:
-            self.sessions.enter(user)
+            self.sessions.register_current_task(user)
             return None
-        return None if self._flows is None else await self._flows.enter(acts_as, asked)
+        return None if self._flows is None else await self._flows.acquire_seat(acts_as, asked)
 
-    def leave(self, seat: Flow | None) -> None:
-        """Release the flow control seat that `enter` returned, if it returned one."""
+    def release_seat(self, seat: Flow | None) -> None:
+        """Release the flow control seat that `begin_request` returned, if it returned one."""
         if seat is not None and self._flows is not None:
-            self._flows.leave(seat)
+            self._flows.release_seat(seat)
 
-    def classified(self, seat: Flow | None) -> list[tuple[str, str]]:
+    def flow_control_headers(self, seat: Flow | None) -> list[tuple[str, str]]:
         """Return the response headers with the UIDs of the FlowSchema and priority level."""
-        return self._flows.headers(seat) if seat is not None and self._flows is not None else []
+        return (
+            self._flows.response_headers(seat)
+            if seat is not None and self._flows is not None
+            else []
+        )
 
-    def authorize(self, record: Record, attributes: Attributes) -> None:
+    def authorize(self, record: AuditRecord, attributes: RequestAttributes) -> None:
         """Raise a 403 unless the request is authorized, and annotate its audit record."""
         if self.audited:
-            decision = self._gate.decide(record.acts_as, attributes)
+            decision = self._gate.authorize(record.effective_user, attributes)
             record.annotations[DECISION] = "allow" if decision.allowed else "forbid"
             record.annotations[REASON] = decision.reason
             if decision.allowed:
                 return
-        authorize(self._gate, record.acts_as, attributes)
+        require_authorized(self._gate, record.effective_user, attributes)

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from wherry.api import Object
-from wherry.kinds.custom.schema_rules import remembering
+from wherry.kinds.custom.schema_rules import caching_schema_errors
 from wherry.kinds.strategy import Strategy
 
 T = TypeVar("T")
@@ -36,35 +36,35 @@ def is_large(text: bytes) -> bool:
     return len(text) > 2 * _MANY_VALUES and text.count(b",") + text.count(b"\n") > _MANY_VALUES
 
 
-async def computed(work: Callable[[], T], *, long: bool = True) -> T:
+async def offload_if_long(work: Callable[[], T], *, long: bool = True) -> T:
     """Return `work()`, run in a worker thread if `long`, else directly on the event loop."""
     if not long:
         return work()
     turn = _TURNS.setdefault(QUEUE.get(), asyncio.Lock())
     await turn.acquire()
 
-    def finished(future: asyncio.Future[T]) -> None:
+    def on_done(future: asyncio.Future[T]) -> None:
         turn.release()
         if not future.cancelled():
             future.exception()  # nobody else takes it if the client has gone
 
     # The turn lasts as long as the thread works, also for a client that has gone.
     running = asyncio.get_running_loop().run_in_executor(_THREADS, work)
-    running.add_done_callback(finished)
+    running.add_done_callback(on_done)
     return await asyncio.shield(running)
 
 
-async def validated(
+async def validate_in_steps(
     validate: Callable[[], T], strategy: Strategy, new: Object, old: Object | None = None
 ) -> T:
-    """Run a kind's slow checks (`work_ahead`) in steps that yield, then return `validate()`."""
-    with remembering():
-        for _ in strategy.work_ahead(new, old):
+    """Run a kind's slow checks (`prevalidation_steps`) in steps that yield, then return `validate()`."""
+    with caching_schema_errors():
+        for _ in strategy.prevalidation_steps(new, old):
             await asyncio.sleep(0)
         return validate()
 
 
-def portions(
+def split_into_batches(
     items: Sequence[bytes], most_items: int = _STEP_ITEMS, most_bytes: int = _STEP_BYTES
 ) -> Iterator[list[bytes]]:
     """Split encoded objects into batches bounded by count and size; a larger object goes alone."""

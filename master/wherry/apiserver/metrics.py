@@ -25,8 +25,8 @@ from prometheus_client.utils import floatToGoString
 
 from wherry.api.version import BUILD_LABELS
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.verbs import Attributes
-from wherry.http.bounds import Flight
+from wherry.apiserver.verbs import RequestAttributes
+from wherry.http.bounds import InFlightLimiter
 from wherry.kinds.resource import Resource
 
 # kube-apiserver's buckets, and three for faster answers.
@@ -42,13 +42,13 @@ _COMPONENT: Final = "apiserver"
 _CONNECTS: Final = ("attach", "exec", "portforward", "proxy")
 _METHODS: Final = {"create": "POST", "update": "PUT"}
 NO_RESOURCE: Final = ("", "", "", "", "")
-_SOMETHING: Final = Attributes("")
+_SOMETHING: Final = RequestAttributes("")
 
 Address = tuple[str, str, str, str, str]
-"""(group, version, plural, subresource, scope), as `address_of` returns it."""
+"""(group, version, plural, subresource, scope), as `resource_labels` returns it."""
 
 
-def address_of(asked: Attributes) -> Address:
+def resource_labels(asked: RequestAttributes) -> Address:
     """Return a request's metric labels: (group, version, resource, subresource, scope).
 
     The scope is "resource", "namespace" or "cluster", as upstream's `CleanScope` gives it.
@@ -61,7 +61,7 @@ def address_of(asked: Attributes) -> Address:
     return asked.group, asked.version, asked.resource, asked.subresource, scope
 
 
-class _Answers:
+class _RequestStats:
     """The durations and status codes of the requests with one set of labels."""
 
     __slots__ = ("codes", "counts", "total_s")
@@ -73,7 +73,7 @@ class _Answers:
         self.total_s = 0.0
 
 
-class Metrics(Collector):
+class RequestMetrics(Collector):
     """The API server's request metrics, by verb, resource, scope, listener and status code.
 
     Requests are counted in plain dicts and converted at each scrape, because prometheus_client's
@@ -81,7 +81,7 @@ class Metrics(Collector):
     """
 
     def __init__(self, registry: CollectorRegistry | None = REGISTRY) -> None:
-        self._answers: dict[tuple[str, str, Address], _Answers] = {}
+        self._answers: dict[tuple[str, str, Address], _RequestStats] = {}
         self._open = Counter[tuple[str, str, Address]]()
         self._lifetimes = [0] * (len(_LIFETIMES) + 1)
         self._lifetimes_s = 0.0
@@ -89,17 +89,19 @@ class Metrics(Collector):
         if registry is not None:
             registry.register(self)
 
-    def count(self, listener: str, verb: str, address: Address, code: int, seconds: float) -> None:
+    def count_request(
+        self, listener: str, verb: str, address: Address, code: int, seconds: float
+    ) -> None:
         """Count one answered request and its duration; `verb` is an RBAC verb, or `apply`."""
-        key = _key(listener, verb, address)
+        key = _series_key(listener, verb, address)
         answers = self._answers.get(key)
         if answers is None:
-            answers = self._answers[key] = _Answers()
+            answers = self._answers[key] = _RequestStats()
         answers.codes[code] += 1
         answers.counts[bisect_left(_BUCKETS, seconds)] += 1
         answers.total_s += seconds
 
-    def certified(self, left_s: float) -> None:
+    def observe_certificate_lifetime(self, left_s: float) -> None:
         """Record the remaining lifetime, in seconds, of a request's client certificate.
 
         Only requests over REST count, and not the first of a connection.
@@ -107,15 +109,15 @@ class Metrics(Collector):
         self._lifetimes[bisect_left(_LIFETIMES, left_s)] += 1
         self._lifetimes_s += left_s
 
-    def opened(self, listener: str, asked: Attributes = _SOMETHING) -> None:
+    def long_running_started(self, listener: str, asked: RequestAttributes = _SOMETHING) -> None:
         """Count the start of a long-running request, such as a watch or exec."""
-        self._open[_key(listener, asked.verb, address_of(asked))] += 1
+        self._open[_series_key(listener, asked.verb, resource_labels(asked))] += 1
 
-    def closed(self, listener: str, asked: Attributes = _SOMETHING) -> None:
+    def long_running_ended(self, listener: str, asked: RequestAttributes = _SOMETHING) -> None:
         """Count the end of a long-running request, such as a watch or exec."""
-        self._open[_key(listener, asked.verb, address_of(asked))] -= 1
+        self._open[_series_key(listener, asked.verb, resource_labels(asked))] -= 1
 
-    def keep_only(self, served: Container[tuple[str, ...]]) -> None:
+    def drop_unserved_series(self, served: Container[tuple[str, ...]]) -> None:
         """Drop the series of every (group, version, plural) that is not `served`."""
         for key in [*self._answers, *self._open]:
             if key[2] != NO_RESOURCE and key[2][:3] not in served:
@@ -125,8 +127,8 @@ class Metrics(Collector):
 
     def collect(self) -> Iterable[Metric]:
         """Return the counts as prometheus_client's metric families."""
-        yield self._requests()
-        yield self._terminations()
+        yield self._request_counter()
+        yield self._termination_counter()
         bounds = [*map(floatToGoString, _LIFETIMES), "+Inf"]
         yield HistogramMetricFamily(
             "apiserver_client_certificate_expiration_seconds",
@@ -137,8 +139,8 @@ class Metrics(Collector):
         build = GaugeMetricFamily("kubernetes_build_info", "The version.", labels=[*BUILD_LABELS])
         build.add_metric([*BUILD_LABELS.values()], 1)
         yield build
-        yield self._durations("duration", "Request duration in seconds.", ())
-        yield self._durations(
+        yield self._duration_histogram("duration", "Request duration in seconds.", ())
+        yield self._duration_histogram(
             "sli_duration",
             "Request duration in seconds, excluding long-running requests.",
             ("CONNECT", "WATCH"),
@@ -149,19 +151,19 @@ class Metrics(Collector):
             labels=[*_LABELS, "door"],
         )
         for (listener, verb, address), number in dict(self._open).items():
-            family.add_metric([*_labels(verb, address), listener], number)
+            family.add_metric([*_label_values(verb, address), listener], number)
         yield family
 
-    def _requests(self) -> CounterMetricFamily:
+    def _request_counter(self) -> CounterMetricFamily:
         family = CounterMetricFamily(
             "apiserver_request", "Requests answered.", labels=[*_LABELS, "door", "code"]
         )
         for (listener, verb, address), answers in self._answers.copy().items():
             for code, number in dict(answers.codes).items():
-                family.add_metric([*_labels(verb, address), listener, str(code)], number)
+                family.add_metric([*_label_values(verb, address), listener, str(code)], number)
         return family
 
-    def _terminations(self) -> CounterMetricFamily:
+    def _termination_counter(self) -> CounterMetricFamily:
         family = CounterMetricFamily(
             "apiserver_request_terminations",
             "Requests that the server ended to protect itself.",
@@ -171,15 +173,17 @@ class Metrics(Collector):
             # The 429 of an eviction is a disruption budget's.
             for code in (504,) if address[3] == "eviction" else (429, 504):
                 if number := answers.codes[code]:
-                    family.add_metric([*_labels(verb, address), listener, str(code)], number)
+                    family.add_metric([*_label_values(verb, address), listener, str(code)], number)
         return family
 
-    def _durations(self, name: str, about: str, without: Iterable[str]) -> HistogramMetricFamily:
+    def _duration_histogram(
+        self, name: str, about: str, without: Iterable[str]
+    ) -> HistogramMetricFamily:
         family = HistogramMetricFamily(
             f"apiserver_request_{name}_seconds", about, labels=[*_LABELS, "door"]
         )
         for (listener, verb, address), answers in self._answers.copy().items():
-            labels = _labels(verb, address)
+            labels = _label_values(verb, address)
             if labels[0] in without:
                 continue
             below = zip(_BOUNDS, accumulate(answers.counts), strict=True)
@@ -188,20 +192,20 @@ class Metrics(Collector):
         return family
 
 
-def _key(listener: str, verb: str, address: Address) -> tuple[str, str, Address]:
+def _series_key(listener: str, verb: str, address: Address) -> tuple[str, str, Address]:
     """Return a series' key, with the verb as it is shown: an exec by GET or by POST is one series."""
     name = "CONNECT" if address[3] in _CONNECTS else _METHODS.get(verb) or verb.upper()
     return listener, name, address
 
 
-def _labels(verb: str, address: Address) -> list[str]:
+def _label_values(verb: str, address: Address) -> list[str]:
     return [verb, *address, _COMPONENT]
 
 
-class Levels(Collector):
+class GaugeCollector(Collector):
     """Gauges, computed for each request to `/metrics`: requests in flight, stored objects."""
 
-    def __init__(self, flight: Flight, caches: Mapping[Resource, WatchCache]) -> None:
+    def __init__(self, flight: InFlightLimiter, caches: Mapping[Resource, WatchCache]) -> None:
         self._flight = flight
         self._caches = caches
 

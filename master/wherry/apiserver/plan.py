@@ -1,4 +1,4 @@
-r"""`Plan`: a write as a value, computed from the current object and performed as one transaction.
+r"""`WritePlan`: a write as a value, computed from the current object and performed as one transaction.
 
 Pure.
 
@@ -18,14 +18,14 @@ from wherry.apiserver.cache.storage import decode
 from wherry.store.kv import Compare, KeyValue, Op, Put
 
 
-class Stale(KeyValue, frozen=True, gc=False):
+class StaleEncryptedValue(KeyValue, frozen=True, gc=False):
     """A stored value that was not encrypted with the current write key.
 
     An update rewrites such a value even if the object does not change.
     """
 
 
-class Current(msgspec.Struct, frozen=True):
+class CurrentObject(msgspec.Struct, frozen=True):
     """An object's stored value and revision: from the store if `fresh`, else from the cache."""
 
     key: bytes
@@ -44,7 +44,7 @@ class Current(msgspec.Struct, frozen=True):
 Lost = Callable[[], StatusError]
 
 
-class Guard(msgspec.Struct, frozen=True):
+class TxnGuard(msgspec.Struct, frozen=True):
     """A further condition of a write's transaction, besides the object's own revision.
 
     If the condition fails, the writer raises `lost()`, or without `lost` makes a new plan. `put` is
@@ -56,16 +56,16 @@ class Guard(msgspec.Struct, frozen=True):
     put: Put | None = None
 
 
-class Plan(msgspec.Struct, frozen=True):
+class WritePlan(msgspec.Struct, frozen=True):
     """One write of an object as a store transaction: put `value`, or delete if it is None.
 
     The transaction requires all `guards` to hold, and also performs the operations in `also`.
     """
 
     value: bytes | None
-    guards: Sequence[Guard] = ()
+    guards: Sequence[TxnGuard] = ()
     also: Sequence[Op] = ()
     lease: int = 0
 
 
-Transform = Callable[[Current], Awaitable[Plan]]
+Transform = Callable[[CurrentObject], Awaitable[WritePlan]]

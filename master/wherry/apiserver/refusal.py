@@ -33,7 +33,7 @@ def not_found(resource: Resource, name: str) -> NotFoundError:
     return NotFoundError(message, name=name, kind=kind.plural, group=kind.group)
 
 
-def not_defined() -> NotFoundError:
+def resource_not_served() -> NotFoundError:
     """Return the 404 for a resource that is not served, as after its CRD was deleted."""
     return NotFoundError("the server could not find the requested resource")
 
@@ -45,7 +45,7 @@ def already_exists(resource: Resource, name: str) -> AlreadyExistsError:
     return AlreadyExistsError(message, name=name, kind=kind.plural, group=kind.group)
 
 
-def not_generated(resource: Resource, name: str) -> AlreadyExistsError:
+def name_generation_failed(resource: Resource, name: str) -> AlreadyExistsError:
     """Return the error that no unique name could be generated; the client may retry."""
     kind = resource.kind
     message = (
@@ -83,20 +83,20 @@ def invalid(resource: Resource, name: str, causes: Sequence[Cause]) -> InvalidEr
 def invalid_kind(kind: str, group: str, name: str, causes: Sequence[Cause]) -> InvalidError:
     """Return the Invalid error for a kind that is no resource, such as a review or an Eviction."""
     what = f"{kind}.{group}" if group else kind
-    causes = [Cause(c.reason, _cut(c.message), _cut(c.field)) for c in causes]
+    causes = [Cause(c.reason, _elide_middle(c.message), _elide_middle(c.field)) for c in causes]
     each = [f"{c.field}: {c.message}" for c in causes]
     text = each[0] if len(each) == 1 else f"[{', '.join(each)}]"
     message = f'{what} "{name}" is invalid: {text}'
     return InvalidError(message, name=name, kind=kind, group=group, causes=causes)
 
 
-def _cut(text: str) -> str:
+def _elide_middle(text: str) -> str:
     """Leave out the middle of a long text: a client reads only a few MiB of a refusal."""
     half = _LONGEST_CAUSE // 2
     return text if len(text) <= _LONGEST_CAUSE else f"{text[:half]}...{text[-half:]}"
 
 
-def internal(why: str) -> InternalError:
+def internal_error(why: str) -> InternalError:
     """Return the error `Internal error occurred: why`."""
     return InternalError(f"Internal error occurred: {why}", causes=[Cause("", why)])
 

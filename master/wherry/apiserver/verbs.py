@@ -41,7 +41,7 @@ class User:
     extra: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @property
-    def component(self) -> str:
+    def default_field_manager(self) -> str:
         """The default field manager for this user, such as `kube-scheduler` or `kubelet`."""
         if self.name.startswith("system:node:"):
             return "kubelet"
@@ -51,7 +51,7 @@ class User:
 ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
 
 
-class Attributes(msgspec.Struct, frozen=True):
+class RequestAttributes(msgspec.Struct, frozen=True):
     """The attributes of a request, on a resource or on a non-resource `path`.
 
     Authorization, flow control and audit decide by these. They are plain strings, because not every
@@ -74,7 +74,7 @@ class Attributes(msgspec.Struct, frozen=True):
 class ApiRequest(msgspec.Struct):
     """One request on a resource, from the listener to the store.
 
-    A listener parses the address, `Filters.enter` sets the user, and the listener adds the options
+    A listener parses the address, `Filters.begin_request` sets the user, and the listener adds the options
     of a write. The registry and admission add warnings and annotations for the answer; copies made
     by `msgspec.structs.replace` share them. A struct costs a tenth of a dataclass to make.
 
@@ -121,20 +121,20 @@ class ApiRequest(msgspec.Struct):
     annotations: dict[str, str] = {}
 
     @property
-    def key(self) -> bytes:
+    def store_key(self) -> bytes:
         """The object's key in the store."""
-        return self.resource.key(self.namespace, self.name)
+        return self.resource.storage_key(self.namespace, self.name)
 
     @property
-    def served(self) -> Subresource | None:
+    def served_subresource(self) -> Subresource | None:
         """The requested `Subresource`; None if there is none, or the kind does not have it."""
         return self.resource.subresource(self.subresource) if self.subresource else None
 
     @property
-    def attributes(self) -> Attributes:
+    def attributes(self) -> RequestAttributes:
         """The request's attributes for authorization; a Namespace counts as being in itself."""
         kind = self.resource.kind
-        return Attributes(
+        return RequestAttributes(
             self.verb,
             kind.group,
             kind.version,
@@ -144,11 +144,11 @@ class ApiRequest(msgspec.Struct):
             self.name,
         )
 
-    def annotate(self, key: str, value: str) -> None:
+    def add_audit_annotation(self, key: str, value: str) -> None:
         """Add an annotation to the audit event."""
         self.annotations[key] = value
 
-    def advise(self, text: str) -> None:
+    def add_advisory_warning(self, text: str) -> None:
         """Add a Warning header, once, that strict field validation does not turn into an error."""
         if len(self.advice) < _MAX_ADVICE and text not in self.warnings:
             self.warnings.append(text)
@@ -208,7 +208,7 @@ class DeleteOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class ListPage:
     """One page of a list: the objects as JSON, all at one revision, and the continue token."""
 
     items: Sequence[bytes]
@@ -217,7 +217,7 @@ class Page:
     remaining: int | None = None
 
 
-class Written(msgspec.Struct, frozen=True):
+class WriteResult(msgspec.Struct, frozen=True):
     """The result of a write: the object's bytes, and whether it was created or finally removed."""
 
     object: bytes
@@ -235,7 +235,7 @@ class Verbs(Protocol):
         """Return one object (or its scale), not older than `revision`: see `ListOptions`."""
         ...
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         """Return one page of a list; without a namespace in `request`, across all namespaces."""
         ...
 
@@ -251,30 +251,30 @@ class Verbs(Protocol):
         """
         ...
 
-    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> WriteResult:
         """Create an object, or POST to its subresource `binding`, `eviction` or `token`."""
         ...
 
-    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> WriteResult:
         """Replace an object, its status or its scale."""
         ...
 
-    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> WriteResult:
         """Patch an object, retrying internally if a concurrent write conflicts."""
         ...
 
-    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> WriteResult:
         """Remove an object, or set `deletionTimestamp` if finalizers or a grace period hold it."""
         ...
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
-    ) -> Page:
+    ) -> ListPage:
         """Delete every selected object, and return the objects as they were listed."""
         ...
 
 
-def check_segment(what: str, name: str) -> None:
+def check_path_segment(what: str, name: str) -> None:
     """Raise a 400 if `name` is "." or "..", or contains "/" or "%"; `what` labels the message.
 
     Such a name could address another object's key in the store.
@@ -287,7 +287,7 @@ def check_segment(what: str, name: str) -> None:
             raise BadRequestError(f'{what} parameter invalid: "{name}": {why}')
 
 
-def check_served(request: ApiRequest) -> None:
+def check_verb_is_served(request: ApiRequest) -> None:
     """Refuse a verb that the resource or subresource does not serve, or that needs a namespace.
 
     A collection of namespaced objects can only be deleted in one namespace.
@@ -296,26 +296,28 @@ def check_served(request: ApiRequest) -> None:
         MethodNotAllowedError: the verb is not served.
     """
     resource = request.resource
-    part = request.served
+    part = request.served_subresource
     served = resource.verbs if part is None else part.verbs
     local = request.verb in ("create", "deletecollection") and resource.kind.namespaced
     nowhere = local and not request.namespace
     if request.verb not in served or nowhere:
-        raise not_allowed()
+        raise method_not_allowed_error()
 
 
-def not_allowed() -> MethodNotAllowedError:
+def method_not_allowed_error() -> MethodNotAllowedError:
     """Return the error 405 Method Not Allowed."""
     return MethodNotAllowedError("the server does not allow this method on the requested resource")
 
 
-def check_options(kind: str, causes: Sequence[Cause]) -> None:
+def raise_if_invalid_options(kind: str, causes: Sequence[Cause]) -> None:
     """Raise `InvalidError` for options of `kind`, such as DeleteOptions, if there are `causes`."""
     if causes:
         raise refusal.invalid_kind(kind, "meta.k8s.io", "", causes)
 
 
-def check_write(kind: str, manager: str, validation: str, dry_run: Sequence[str] = ()) -> None:
+def check_write_options(
+    kind: str, manager: str, validation: str, dry_run: Sequence[str] = ()
+) -> None:
     """Validate a write's `fieldManager`, `fieldValidation` and `dryRun`.
 
     `kind` is the kind of the options, such as CreateOptions, for the message.
@@ -324,10 +326,10 @@ def check_write(kind: str, manager: str, validation: str, dry_run: Sequence[str]
         InvalidError: `dryRun` or `fieldValidation` has an unknown value, or the field manager's
             name is too long or unprintable.
     """
-    check_options(kind, write_causes(manager, validation, dry_run))
+    raise_if_invalid_options(kind, write_option_errors(manager, validation, dry_run))
 
 
-def write_causes(manager: str, validation: str, dry_run: Sequence[str]) -> list[Cause]:
+def write_option_errors(manager: str, validation: str, dry_run: Sequence[str]) -> list[Cause]:
     """Return the validation errors in a write's `fieldManager`, `fieldValidation` and `dryRun`."""
     wrong = []
     if len(manager.encode()) > _MAX_MANAGER_BYTES:
@@ -337,13 +339,13 @@ def write_causes(manager: str, validation: str, dry_run: Sequence[str]) -> list[
             place = len(manager[:at].encode())
             why = f"invalid character U+{ord(character):04X} (at position {place})"
             wrong.append(fields.invalid("fieldManager", manager, why))
-    wrong += dry_run_causes(dry_run)
+    wrong += dry_run_errors(dry_run)
     if validation not in FIELD_VALIDATION:
         wrong.append(fields.unsupported("fieldValidation", validation, FIELD_VALIDATION))
     return wrong
 
 
-def dry_run_causes(dry_run: Sequence[str]) -> list[Cause]:
+def dry_run_errors(dry_run: Sequence[str]) -> list[Cause]:
     """Return the errors in `dryRun`, whose only valid value is All."""
     if all(stage == "All" for stage in dry_run):
         return []
@@ -358,9 +360,9 @@ def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool
     """
     policy, orphan = given.get("propagationPolicy"), given.get("orphanDependents")
     dry_run = given.get("dryRun") or []
-    wrong = [_unknown_policy("")] if policy == "" else []
-    wrong += [*propagation_causes(policy or "", orphan=orphan), *dry_run_causes(dry_run)]
-    check_options("DeleteOptions", wrong)
+    wrong = [_unknown_policy_cause("")] if policy == "" else []
+    wrong += [*propagation_errors(policy or "", orphan=orphan), *dry_run_errors(dry_run)]
+    raise_if_invalid_options("DeleteOptions", wrong)
     if orphan is not None:
         policy = "Orphan" if orphan else "Background"
     conditions = given.get("preconditions") or {}
@@ -375,16 +377,16 @@ def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool
     return options, bool(dry_run)
 
 
-def propagation_causes(policy: str, *, orphan: bool | None = None) -> list[Cause]:
+def propagation_errors(policy: str, *, orphan: bool | None = None) -> list[Cause]:
     """Return the errors in `propagationPolicy` and in `orphanDependents`, its predecessor."""
     wrong = []
     if policy and orphan is not None:
         why = "orphanDependents and deletionPropagation cannot be both set"
         wrong.append(fields.invalid("propagationPolicy", policy, why))
     if policy and policy not in _PROPAGATION:
-        wrong.append(_unknown_policy(policy))
+        wrong.append(_unknown_policy_cause(policy))
     return wrong
 
 
-def _unknown_policy(policy: str) -> Cause:
+def _unknown_policy_cause(policy: str) -> Cause:
     return fields.unsupported("propagationPolicy", policy, (*_PROPAGATION, "nil"))

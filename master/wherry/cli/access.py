@@ -23,7 +23,7 @@ Namespace = Annotated[str, "The namespace.  [default: the context's]", Flag("-n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
+class ClusterAccessFlags:
     """The flags of a command that talks to an API server."""
 
     kubeconfig: Annotated[
@@ -33,25 +33,25 @@ class Access:
     ] = None
     context: Annotated[str, "Context of the kubeconfig.  [default: the current one]"] = ""
 
-    def load(self, overrides: Overrides | None = None) -> ClientConfig:
+    def load_config(self, overrides: Overrides | None = None) -> ClientConfig:
         """Load the kubeconfig; without one, `admin.kubeconfig` of the default data directory.
 
         Raises:
             ConfigError: it cannot be used, or only root may read the installed cluster's files.
         """
-        return load(self.kubeconfig or _of_machine(), self.context, overrides=overrides)
+        return load(self.kubeconfig or _machine_kubeconfig(), self.context, overrides=overrides)
 
-    def run(self, use: Callable[[RestApi], Awaitable[T]], **options: Any) -> T:
+    def run_with_api(self, use: Callable[[RestApi], Awaitable[T]], **options: Any) -> T:
         """Connect with the `options` of `RestApi`, and return the result of `use`."""
 
-        async def connected() -> T:
-            async with RestApi(self.load(), **options) as api:
+        async def connect_and_use() -> T:
+            async with RestApi(self.load_config(), **options) as api:
                 return await use(api)
 
-        return asyncio.run(connected())
+        return asyncio.run(connect_and_use())
 
 
-def _of_machine() -> Path | None:
+def _machine_kubeconfig() -> Path | None:
     # A $KUBECONFIG that names a missing file is a mistake, and must not lead to another cluster.
     if os.environ.get("KUBECONFIG") or os.environ.get("KUBERNETES_SERVICE_HOST"):
         return None

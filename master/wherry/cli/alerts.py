@@ -12,9 +12,9 @@ from wherry.alerts import notifier, secrets
 from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.client.rest import RestApi
-from wherry.explain.answer import plain
+from wherry.explain.answer import printable_line
 from wherry.process.flags import Group
 
 _POLL_S: Final = 0.5
@@ -30,21 +30,21 @@ def command() -> None:
 def send_test(
     *,
     timeout: Annotated[float, click.FloatRange(min=0), "Seconds to wait for the master."] = 120.0,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Have the leading master send a test alert to each destination, and call the heartbeat URL.
 
     The exit code is 1 if one of them fails, or if the Secret has a mistake.
     """
-    result = access.run(lambda api: _ask(api, timeout))
+    result = access.run_with_api(lambda api: _request_test_alert(api, timeout))
     for name, failure in result.failures.items():
-        click.echo(plain(f"{name}: {f'failed: {failure}' if failure else 'accepted'}"))
+        click.echo(printable_line(f"{name}: {f'failed: {failure}' if failure else 'accepted'}"))
     for mistake in result.mistakes:
-        click.echo(plain(f"secret/{SECRET}: {mistake}"))
+        click.echo(printable_line(f"secret/{SECRET}: {mistake}"))
     sys.exit(1 if result.mistakes or any(result.failures.values()) else 0)
 
 
-async def _ask(api: RestApi, timeout_s: float) -> notifier.Test:
+async def _request_test_alert(api: RestApi, timeout_s: float) -> notifier.TestMessageResult:
     request = str(uuid.uuid4())
     try:
         await api.get(kinds.CLUSTER_ROLE_BINDING, "wherry:alerts")
@@ -61,7 +61,7 @@ async def _ask(api: RestApi, timeout_s: float) -> notifier.Test:
     try:
         async with asyncio.timeout(timeout_s):
             while True:
-                state = notifier.parse_state(await secrets.read(api, notifier.SECRET))
+                state = notifier.parse_state(await secrets.read_secret(api, notifier.SECRET))
                 if state.test.request == request:
                     return state.test
                 await asyncio.sleep(_POLL_S)

@@ -8,7 +8,7 @@ import click
 from wherry.api.quantity import format_size
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.save import save
+from wherry.machine.backup.save import save_backup
 from wherry.machine.directory import default_directory
 from wherry.process.flags import FILE, Command, File, Flag
 
@@ -31,7 +31,7 @@ def command(
     """
     file = file.resolve()
     directory = (data_dir or default_directory()).absolute()
-    contents = save(file, directory, include, int(SystemClock().now()), _warn)
+    contents = save_backup(file, directory, include, int(SystemClock().now()), _warn)
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")

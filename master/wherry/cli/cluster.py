@@ -15,8 +15,8 @@ import msgspec
 import orjson
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from wherry.addons.multicluster.links import is_ready
-from wherry.addons.multicluster.token import MOST_ENDPOINTS, Token, parse
+from wherry.addons.multicluster.links import is_node_ready
+from wherry.addons.multicluster.token import MOST_ENDPOINTS, InvitationToken, parse
 from wherry.api import Json, conditions, kinds
 from wherry.api.duration import parse_duration
 from wherry.api.errors import AlreadyExistsError, ConfigError, ConflictError, NotFoundError
@@ -33,10 +33,10 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.process.flags import Argument, Flag, Group
 
 FIRST_LISTEN_PORT: Final = 51830
@@ -44,13 +44,13 @@ FIRST_LISTEN_PORT: Final = 51830
 _decode: Final = Decoder(ClusterLink)
 
 
-def _name(name: str) -> str:
+def _validate_link_name(name: str) -> str:
     if name == LOCAL or not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
         raise click.BadParameter(f"use up to 63 of a-z, 0-9 and '-', and not '{LOCAL}'")
     return name
 
 
-_Peer = Annotated[str, Argument(parse=_name)]
+_Peer = Annotated[str, Argument(parse=_validate_link_name)]
 
 
 @click.group("cluster", cls=Group)
@@ -87,7 +87,7 @@ def link(
         "How long --token waits for the connection; 0 does not wait.",
         Flag(metavar="SECONDS"),
     ] = 120,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Link this cluster to another cluster, which gets the local name NAME.
 
@@ -95,24 +95,26 @@ def link(
     run it with that token in the cluster that connects.
     """
     if token is None:
-        ttl_s = _ttl_s(ttl or "24h")
-        access.run(lambda api: _invite(api, name, gateways, endpoints, port, ttl_s))
+        ttl_s = _parse_ttl_s(ttl or "24h")
+        access.run_with_api(
+            lambda api: _create_invitation(api, name, gateways, endpoints, port, ttl_s)
+        )
     elif port or ttl:
         raise ConfigError("--port and --ttl belong to the command that makes the token")
     else:
-        given = parse(_read_input() if token == "-" else token)  # noqa: S105
+        given = parse(_read_token_from_stdin() if token == "-" else token)  # noqa: S105
         if endpoints:
             theirs = int(given.endpoints[0].rpartition(":")[2])
-            given = msgspec.structs.replace(given, endpoints=_endpoints(endpoints, theirs))
-        access.run(lambda api: _accept(api, name, gateways, given, timeout))
+            given = msgspec.structs.replace(given, endpoints=_parse_endpoints(endpoints, theirs))
+        access.run_with_api(lambda api: _accept_invitation(api, name, gateways, given, timeout))
 
 
 @command.command()
-def unlink(*, name: _Peer, access: Access) -> None:
+def unlink(*, name: _Peer, access: ClusterAccessFlags) -> None:
     """Remove the link to the cluster NAME, with its tunnel and its imported Services."""
 
-    async def remove(api: Api) -> None:
-        names = [each.metadata.name for each in await _links(api)]
+    async def remove_link(api: Api) -> None:
+        names = [each.metadata.name for each in await _list_links(api)]
         if name not in names:
             raise ConfigError(
                 f"there is no link {name}; the links are: {', '.join(names) or 'none'}"
@@ -120,10 +122,10 @@ def unlink(*, name: _Peer, access: Access) -> None:
         await api.delete(CLUSTER_LINK, name)
         click.echo(f"unlinked {name}; run 'wherry cluster unlink' in that cluster too")
 
-    access.run(remove)
+    access.run_with_api(remove_link)
 
 
-def _read_input() -> str:
+def _read_token_from_stdin() -> str:
     """Read a link token from standard input as ASCII.
 
     NUL and non-ASCII bytes are dropped, because PowerShell writes UTF-16 or a byte order mark.
@@ -132,7 +134,7 @@ def _read_input() -> str:
     return data.replace(b"\0", b"").decode("ascii", errors="ignore")
 
 
-def _ttl_s(text: str) -> float:
+def _parse_ttl_s(text: str) -> float:
     try:
         seconds = parse_duration(text)
     except ValueError as error:
@@ -142,11 +144,11 @@ def _ttl_s(text: str) -> float:
     return seconds
 
 
-def _endpoints(given: Sequence[str], port: int) -> tuple[str, ...]:
+def _parse_endpoints(given: Sequence[str], port: int) -> tuple[str, ...]:
     found = []
     for text in given:
         has_port = text.count(":") == 1 or "]:" in text
-        found.append(text if has_port else at(text.strip("[]"), port))
+        found.append(text if has_port else join_host_port(text.strip("[]"), port))
         try:
             valid = 0 < int(msgspec.convert(found[-1], HostPort).rpartition(":")[2]) < 65536
         except msgspec.ValidationError:
@@ -158,7 +160,7 @@ def _endpoints(given: Sequence[str], port: int) -> tuple[str, ...]:
     return tuple(found)
 
 
-async def _invite(
+async def _create_invitation(
     api: Api,
     name: str,
     gateways: Sequence[str],
@@ -166,37 +168,40 @@ async def _invite(
     port: int | None,
     ttl_s: float,
 ) -> None:
-    others, nodes = await _links(api), await _nodes(api, gateways)
+    others, nodes = await _list_links(api), await _list_nodes(api, gateways)
     used = {each.spec.listen_port: each.metadata.name for each in others}
     if port in used:
         raise ConfigError(f"--port {port}: the link {used[port]} listens there")
     port = port or next(each for each in count(FIRST_LISTEN_PORT) if each not in used)
     if not endpoints:
         # The peer learns no address later, so only these nodes may become the gateway.
-        nodes = sorted(nodes, key=lambda node: not is_ready(node))[:MOST_ENDPOINTS]
-        gateways, endpoints = [node.metadata.name for node in nodes], [*map(_address, nodes)]
-    reached = _endpoints([*dict.fromkeys(endpoints)], port)
+        nodes = sorted(nodes, key=lambda node: not is_node_ready(node))[:MOST_ENDPOINTS]
+        gateways, endpoints = (
+            [node.metadata.name for node in nodes],
+            [*map(_node_public_address, nodes)],
+        )
+    reached = _parse_endpoints([*dict.fromkeys(endpoints)], port)
     id_ = secrets.token_hex(8)
-    while _collision(id_, others):
+    while _find_colliding_link(id_, others):
         id_ = secrets.token_hex(8)
-    key, expires = _new_key(), int(SystemClock().now() + ttl_s)
-    invitation = {"publicKey": _public(key), "expires": format_time(expires)}
+    key, expires = _generate_private_key(), int(SystemClock().now() + ttl_s)
+    invitation = {"publicKey": _derive_public_key(key), "expires": format_time(expires)}
     spec = {"id": id_, "listenPort": port, "gateways": gateways, "invitation": invitation}
-    own = await _create(api, name, spec, {})
+    own = await _create_link(api, name, spec, {})
     click.echo(
         f"{name} must reach {', '.join(reached)} by UDP. There, until {format_time(expires)}, run:\n"
         "  wherry cluster link NAME-FOR-THIS-CLUSTER --token TOKEN",
         err=True,
     )
-    click.echo(Token(id_, _public(own), key, reached, expires).text)
+    click.echo(InvitationToken(id_, _derive_public_key(own), key, reached, expires).text)
 
 
-async def _accept(
-    api: Api, name: str, gateways: Sequence[str], token: Token, timeout_s: float
+async def _accept_invitation(
+    api: Api, name: str, gateways: Sequence[str], token: InvitationToken, timeout_s: float
 ) -> None:
-    others = await _links(api)
-    await _nodes(api, gateways)
-    other = _collision(token.id, others)
+    others = await _list_links(api)
+    await _list_nodes(api, gateways)
+    other = _find_colliding_link(token.id, others)
     if other and other.spec.id == token.id and other.spec.listen_port:
         raise ConfigError("this cluster created the token: use it in the other one")
     if other and (other.spec.id, other.metadata.name) != (token.id, name):
@@ -210,14 +215,16 @@ async def _accept(
             )
         spec = {"id": token.id, "endpoints": token.endpoints, "gateways": gateways}
         spec["peerPublicKey"] = token.public_key
-        await _create(api, name, spec, {token.id: token.private_key})
+        await _create_link(api, name, spec, {token.id: token.private_key})
     else:  # the command is repeated, perhaps because it was interrupted
         await _save_keys(api, other, {token.id: token.private_key})
     if timeout_s:
-        click.echo(f"linked to {name} through node {await _wait(api, name, timeout_s)}")
+        click.echo(
+            f"linked to {name} through node {await _wait_until_connected(api, name, timeout_s)}"
+        )
 
 
-async def _wait(api: Api, name: str, timeout_s: float) -> str:
+async def _wait_until_connected(api: Api, name: str, timeout_s: float) -> str:
     """Wait until the ClusterLink `name` is connected, and return the name of its gateway node."""
     why = "the add-on's controller has not answered"
     with suppress(TimeoutError):
@@ -233,7 +240,7 @@ async def _wait(api: Api, name: str, timeout_s: float) -> str:
     )
 
 
-async def _owner(api: Api) -> Meta:
+async def _get_addon_owner(api: Api) -> Meta:
     try:
         return Decoder(Meta)(await api.get(kinds.CLUSTER_ROLE, OWNER))
     except NotFoundError as error:
@@ -242,12 +249,12 @@ async def _owner(api: Api) -> Meta:
         ) from error
 
 
-async def _links(api: Api) -> list[ClusterLink]:
-    await _owner(api)
+async def _list_links(api: Api) -> list[ClusterLink]:
+    await _get_addon_owner(api)
     return [_decode(raw) for raw in (await api.list(CLUSTER_LINK)).items]
 
 
-async def _nodes(api: Api, names: Sequence[str]) -> list[Node]:
+async def _list_nodes(api: Api, names: Sequence[str]) -> list[Node]:
     """Return the Nodes listed in `names`, or all Nodes if `names` is empty."""
     nodes = [Decoder(Node)(raw) for raw in (await api.list(kinds.NODE)).items]
     if unknown := set(names) - {node.metadata.name for node in nodes}:
@@ -257,36 +264,39 @@ async def _nodes(api: Api, names: Sequence[str]) -> list[Node]:
     return [node for node in nodes if not names or node.metadata.name in names]
 
 
-def _address(node: Node) -> str:
+def _node_public_address(node: Node) -> str:
     external = (each.address for each in node.status.addresses if each.type == "ExternalIP")
     if address := next(external, node.internal_ip):
         return address
     raise ConfigError(f"node {node.metadata.name} has no address: give --gateway or --endpoint")
 
 
-def _collision(id_: str, others: Sequence[ClusterLink]) -> ClusterLink | None:
+def _find_colliding_link(id_: str, others: Sequence[ClusterLink]) -> ClusterLink | None:
     """Return the ClusterLink in `others` with the tunnel addresses of link id `id_`, or None."""
     own = LinkSpec(id=id_).tunnel_addresses()[0]
     return next((each for each in others if own in each.spec.tunnel_addresses()), None)
 
 
-def _new_key() -> str:
+def _generate_private_key() -> str:
     return b64encode(X25519PrivateKey.generate().private_bytes_raw()).decode()
 
 
-def _public(private: str) -> str:
+def _derive_public_key(private: str) -> str:
     key = X25519PrivateKey.from_private_bytes(b64decode(private))
     return b64encode(key.public_key().public_bytes_raw()).decode()
 
 
-def _reference(kind: kinds.Kind, owner: Meta | ClusterLink) -> Json:
+def _owner_reference(kind: kinds.Kind, owner: Meta | ClusterLink) -> Json:
     meta = owner.metadata
     return {"apiVersion": kind.api_version, "kind": kind.kind, "name": meta.name, "uid": meta.uid}
 
 
-async def _create(api: Api, name: str, spec: Json, keys: dict[str, str]) -> str:
+async def _create_link(api: Api, name: str, spec: Json, keys: dict[str, str]) -> str:
     """Create a ClusterLink and save `keys`; return this cluster's WireGuard private key."""
-    meta = {"name": name, "ownerReferences": [_reference(kinds.CLUSTER_ROLE, await _owner(api))]}
+    meta = {
+        "name": name,
+        "ownerReferences": [_owner_reference(kinds.CLUSTER_ROLE, await _get_addon_owner(api))],
+    }
     body = {"apiVersion": CLUSTER_LINK.api_version, "kind": CLUSTER_LINK.kind, "metadata": meta}
     try:
         made = _decode(await api.create(CLUSTER_LINK, orjson.dumps(body | {"spec": spec})))
@@ -307,12 +317,14 @@ async def _save_keys(api: Api, owner: ClusterLink, keys: dict[str, str]) -> str:
             secret = orjson.loads(await api.get(kinds.SECRET, NAME, NAMESPACE))
         except NotFoundError:
             secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
-        links, meta = await _links(api), secret["metadata"]
+        links, meta = await _list_links(api), secret["metadata"]
         alive = {OWN_KEY, *(each.spec.id for each in links)}
         kept = {k: b64decode(v).decode() for k, v in secret.pop("data", {}).items() if k in alive}
-        keys = {OWN_KEY: _new_key()} | kept | keys
+        keys = {OWN_KEY: _generate_private_key()} | kept | keys
         secret["data"] = {name: b64encode(key.encode()).decode() for name, key in keys.items()}
-        owners = {each.metadata.uid: _reference(CLUSTER_LINK, each) for each in (*links, owner)}
+        owners = {
+            each.metadata.uid: _owner_reference(CLUSTER_LINK, each) for each in (*links, owner)
+        }
         meta["ownerReferences"] = [*owners.values()]
         try:
             if "uid" in meta:

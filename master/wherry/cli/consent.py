@@ -10,7 +10,7 @@ import click
 from wherry.process.flags import Flag
 
 if TYPE_CHECKING:
-    from wherry.machine.step_back.plan import Plan
+    from wherry.machine.step_back.plan import StepBackPlan
 
 T = TypeVar("T")
 NOTHING_CHANGED: Final = "--dry-run: nothing was changed"
@@ -21,7 +21,7 @@ EtcdObjectsFlag = Annotated[
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Consent:
+class ConsentFlags:
     """`--dry-run` and `--yes`."""
 
     dry_run: Annotated[bool, "List every change, and make none."] = False
@@ -32,7 +32,9 @@ class Consent:
         Flag(envvar="WHERRY_YES"),
     ] = False
 
-    def review(self, make_plan: Callable[[], tuple["Plan", T]], *, force: bool = False) -> T:
+    def confirm_plan(
+        self, make_plan: Callable[[], tuple["StepBackPlan", T]], *, force: bool = False
+    ) -> T:
         """Print a plan, ask for consent if it needs that, and return what was prepared with it.
 
         A question can wait for hours, while a master starts or a user is removed. So the plan is
@@ -47,13 +49,13 @@ class Consent:
 
         on_terminal = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout))
         may_ask = on_terminal and not (self.yes or self.dry_run)
-        agreed: Plan | None = None
+        agreed: StepBackPlan | None = None
         while True:
             plan, prepared = make_plan()
             if agreed is None:
                 click.echo("\n".join(format_plan(plan, whole=self.dry_run)))
                 news = plan
-            elif (news := plan.without(agreed)).consequences:
+            elif (news := plan.new_since(agreed)).consequences:
                 click.echo("The cluster has changed meanwhile; these changes are new.")
                 click.echo("\n".join(format_plan(news, whole=False)))
             raise_refusal(plan, force=force)

@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.process.flags import Command
 
 DEFAULT_PORT: Final = 6480
@@ -30,26 +30,26 @@ def command(
         f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
     ] = None,
     no_browser: Annotated[bool, "Only print the URL."] = False,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Show the cluster in a browser: what is wrong and why, now and in the past.
 
     The page is served on this machine only, and has the rights of your kubeconfig.
     """
     if importlib.util.find_spec("nicegui") is None:
-        from wherry.system.extras import install_command, own_installation
+        from wherry.system.extras import detect_installation, install_command
 
-        remedy = install_command(own_installation(), "dashboard")
+        remedy = install_command(detect_installation(), "dashboard")
         raise ConfigError(f"the dashboard needs the extra 'dashboard'; run: {remedy}")
-    access.load()  # a mistake is reported before the slow import
+    access.load_config()  # a mistake is reported before the slow import
     from wherry.dashboard.server import serve
 
-    def ready(url: str, once: str) -> None:
+    def announce_url(url: str, once: str) -> None:
         click.echo(
             f"The dashboard is at {url}\nThis URL grants your permissions: keep it secret. "
             "Ctrl-C stops the dashboard."
         )
-        if not no_browser and _has_screen():  # some browsers' commands do not return
+        if not no_browser and _has_graphical_display():  # some browsers' commands do not return
             threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()
 
     flags = ["--kubeconfig", str(access.kubeconfig)] if access.kubeconfig else []
@@ -58,10 +58,10 @@ def command(
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     with _listen(port) as listener, suppress(KeyboardInterrupt):
-        asyncio.run(serve(access.load, flags, listener, ready))
+        asyncio.run(serve(access.load_config, flags, listener, announce_url))
 
 
-def _has_screen() -> bool:
+def _has_graphical_display() -> bool:
     """Tell whether a graphical browser can be opened; otherwise `webbrowser` would start lynx."""
     named = ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")
     return platform.system() != "Linux" or any(map(os.environ.get, named))

@@ -15,21 +15,28 @@ from wherry.api.discovery import find_kind
 from wherry.api.errors import BadRequestError, ConfigError, ForbiddenError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
-from wherry.cli.access import Access, Namespace
+from wherry.cli.access import ClusterAccessFlags, Namespace
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.explain.ask import parse_object
-from wherry.explain.changes import diff, format_moment, gap_line, headline, is_routine, summary
+from wherry.explain.changes import (
+    diff_between_changes,
+    format_headline,
+    format_moment,
+    format_summary_line,
+    gap_line,
+    is_routine,
+)
 from wherry.process.flags import Argument, Command, Flag
-from wherry.undo.manifest import defined_kind
-from wherry.undo.moment import version_of
+from wherry.undo.manifest import crd_kind
+from wherry.undo.moment import object_of_change
 
 _LISTED_S: Final = 3600.0
 _COLORS: Final = {"+": "green", "-": "red", "@": "cyan"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class HistoryCommandFlags:
     """The flags of `wherry history`."""
 
     namespace: Namespace = ""
@@ -59,26 +66,31 @@ class Flags:
         "short: one line for each change, with its fields. json: one object for each.",
         Flag("-o", "--output"),
     ] = "diff"
-    access: Access
+    access: ClusterAccessFlags
 
 
 @click.command("history", cls=Command)
 def command(
-    flags: Flags, words: Annotated[tuple[str, ...], Argument(metavar="[TYPE/NAME]")] = ()
+    flags: HistoryCommandFlags,
+    words: Annotated[tuple[str, ...], Argument(metavar="[TYPE/NAME]")] = (),
 ) -> None:
     """Show who changed an object, when, and what; the object may be deleted.
 
     Such as `wherry history deployment/web --no-status` or `pod/web-1 --tail 5`. Without an
     object, list what was changed in the namespace.
     """
-    _moment("--since", flags.since, 0.0, 0.0)
-    _moment("--until", flags.until, 0.0, 0.0)
+    _parse_time_flag("--since", flags.since, 0.0, 0.0)
+    _parse_time_flag("--until", flags.until, 0.0, 0.0)
     if words and (flags.all_namespaces or flags.routine):
         raise ConfigError("--all-namespaces and --routine are for the list without TYPE/NAME")
-    asyncio.run(_run(flags, *parse_object(words)) if words else _list(flags))
+    asyncio.run(
+        _show_object_history(flags, *parse_object(words))
+        if words
+        else _show_namespace_history(flags)
+    )
 
 
-def _moment(flag: str, text: str, now: float, default: float) -> float:
+def _parse_time_flag(flag: str, text: str, now: float, default: float) -> float:
     try:
         return parse_moment(text, now) if text else default
     except ValueError as error:
@@ -95,9 +107,9 @@ async def find_recorded_kind(api: RestApi, word: str, namespace: str) -> tuple[K
         return find_kind(word, await history.served(api)), True
     except ConfigError:
         with suppress(ForbiddenError, BadRequestError):
-            async for change in _changes(api, CUSTOM_RESOURCE_DEFINITION, word.lower(), ""):
+            async for change in _iter_changes(api, CUSTOM_RESOURCE_DEFINITION, word.lower(), ""):
                 if change.type == "DELETED":
-                    return defined_kind(version_of(change)), False
+                    return crd_kind(object_of_change(change)), False
         since = max((await history.required_span(api)).now - _LISTED_S, 0.0)
         async for change in history.all_changes(api, since=since):
             group, _, version = change.api_version.rpartition("/")
@@ -109,8 +121,8 @@ async def find_recorded_kind(api: RestApi, word: str, namespace: str) -> tuple[K
         raise
 
 
-async def _run(flags: Flags, word: str, name: str) -> None:
-    config = flags.access.load()
+async def _show_object_history(flags: HistoryCommandFlags, word: str, name: str) -> None:
+    config = flags.access.load_config()
     async with RestApi(config) as api:
         await history.required_span(api)
         namespace = flags.namespace or config.namespace
@@ -120,8 +132,8 @@ async def _run(flags: Flags, word: str, name: str) -> None:
             api, kind, name, namespace, limit=1
         )  # the master catches up, or fails
         span = await history.required_span(api)
-        _say_limits(span, namespace)
-        if not await _print(_changes(api, kind, name, namespace), span, flags):
+        _print_history_limits(span, namespace)
+        if not await _print_changes(_iter_changes(api, kind, name, namespace), span, flags):
             place = f' in the namespace "{namespace}"' if namespace else ""
             begins = format_moment(span.since, None)
             raise NotFoundError(
@@ -129,32 +141,32 @@ async def _run(flags: Flags, word: str, name: str) -> None:
             )
 
 
-async def _list(flags: Flags) -> None:
-    config = flags.access.load()
+async def _show_namespace_history(flags: HistoryCommandFlags) -> None:
+    config = flags.access.load_config()
     namespace = "" if flags.all_namespaces else flags.namespace or config.namespace
     async with RestApi(config) as api:
         span = await history.required_span(api)
-        _say_limits(span, namespace)
-        until = _moment("--until", flags.until, span.now, span.now)
-        since = _moment("--since", flags.since, span.now, max(until - _LISTED_S, 0.0))
+        _print_history_limits(span, namespace)
+        until = _parse_time_flag("--until", flags.until, span.now, span.now)
+        since = _parse_time_flag("--since", flags.since, span.now, max(until - _LISTED_S, 0.0))
         gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
         tail: deque[Change] = deque(maxlen=max(flags.tail, 0))
         found = False
 
-        def show(change: Change) -> None:
+        def print_change(change: Change) -> None:
             _print_gaps(gaps, change.time, flags.output)
             if flags.output == "json":
                 click.echo(msgspec.json.encode(change))
             else:
-                print_line(summary(change, None, with_namespace=not namespace))
+                print_line(format_summary_line(change, None, with_namespace=not namespace))
 
         async for change in history.all_changes(api, namespace, since=since, until=max(until, 1.0)):
             shown = flags.routine or not is_routine(change)
             if shown and (flags.status or change.subresource != "status"):
                 found = True
-                (show if flags.tail < 0 else tail.append)(change)
+                (print_change if flags.tail < 0 else tail.append)(change)
         for change in tail:
-            show(change)
+            print_change(change)
         _print_gaps(gaps, float("inf"), flags.output)
         if not found:
             where = f"namespace {namespace}" if namespace else "the cluster"
@@ -162,7 +174,7 @@ async def _list(flags: Flags) -> None:
             print_line(f"No change that you may list in {where} since {begins}.", err=True)
 
 
-def _say_limits(span: Span, namespace: str) -> None:
+def _print_history_limits(span: Span, namespace: str) -> None:
     if span.problem:
         ends = format_moment(span.until, None)
         print_line(f"Warning: the history ends at {ends}: {span.problem}", err=True)
@@ -172,7 +184,9 @@ def _say_limits(span: Span, namespace: str) -> None:
             print_line(f"Note: {begins}: it has the most changes", err=True)
 
 
-async def _changes(api: RestApi, kind: Kind, name: str, namespace: str) -> AsyncIterator[Change]:
+async def _iter_changes(
+    api: RestApi, kind: Kind, name: str, namespace: str
+) -> AsyncIterator[Change]:
     token = ""
     while True:
         page = await history.changes(api, kind, name, namespace, continue_token=token)
@@ -182,13 +196,15 @@ async def _changes(api: RestApi, kind: Kind, name: str, namespace: str) -> Async
             return
 
 
-async def _print(changes: AsyncIterator[Change], span: Span, flags: Flags) -> bool:
+async def _print_changes(
+    changes: AsyncIterator[Change], span: Span, flags: HistoryCommandFlags
+) -> bool:
     """Print the `changes` that `flags` select, and the gaps in the history.
 
     Return False if `changes` is empty, which means that the history does not know the object.
     """
-    since = _moment("--since", flags.since, span.now, 0.0)
-    until = _moment("--until", flags.until, span.now, float("inf"))
+    since = _parse_time_flag("--since", flags.since, span.now, 0.0)
+    until = _parse_time_flag("--until", flags.until, span.now, float("inf"))
     gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
     # A diff costs much more than reading a change, so --tail computes only those that it prints.
     tail: deque[tuple[Change | None, Change]] = deque(maxlen=max(flags.tail, 0))
@@ -217,10 +233,12 @@ def _print_change(before: Change | None, change: Change, gaps: list[Gap], output
     if output == "json":
         click.echo(msgspec.json.encode(change))
     elif output == "short":
-        print_line(": ".join(filter(None, (headline(change, None), ", ".join(change.fields)))))
+        print_line(
+            ": ".join(filter(None, (format_headline(change, None), ", ".join(change.fields))))
+        )
     else:
-        print_line(headline(change, None), bold=True)
-        for line in diff(before, change):
+        print_line(format_headline(change, None), bold=True)
+        for line in diff_between_changes(before, change):
             print_line(f"  {line}", fg=_COLORS.get(line[0]))
         click.echo()
 

@@ -10,9 +10,9 @@ from typing import Annotated, Final, Literal
 import click
 
 from wherry.api.errors import UnavailableError
-from wherry.cli.access import Access
-from wherry.local.image import saved
-from wherry.machine.image_archive import importable, send_to_nodes, uncompressed
+from wherry.cli.access import ClusterAccessFlags
+from wherry.local.image import saved_image_archive
+from wherry.machine.image_archive import importable_archive, send_to_nodes, uncompressed_archive
 from wherry.machine.image_index import read_images
 from wherry.process.flags import EXISTING_FILE, Argument, Group
 
@@ -33,22 +33,24 @@ def load(
         Literal["docker", "podman"] | None,
         "The engine to take IMAGE from.  [default: the first that has it]",
     ] = None,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Load images of Docker or Podman, or FILEs of `docker save` (or gzipped), into all nodes."""
-    config = access.load()
+    config = access.load_config()
     failures, notes = [], {}
     with ExitStack() as temporary:
         # All are read first, so that a mistake in the last leaves the nodes as they were.
-        archives = {each: temporary.enter_context(_archive(each, engine)) for each in file}
+        archives = {
+            each: temporary.enter_context(_open_image_archive(each, engine)) for each in file
+        }
         contents = {each: read_images(archive, Path(each)) for each, archive in archives.items()}
         for each, found in contents.items():
             images = [image.name for image in found]
-            report = partial(_report, images)
+            report = partial(_print_load_result, images)
             errors = asyncio.run(send_to_nodes(config, archives[each], found, node, report))
             if failed := sum(map(bool, errors)):
                 failures.append(f"{failed} of {len(errors)} nodes did not load {each}")
-            if _is_file(each) and any(image.startswith("localhost/") for image in images):
+            if _is_archive_path(each) and any(image.startswith("localhost/") for image in images):
                 notes["name"] = "Pods must name the image as above, with localhost/."
             if any(image.endswith(":latest") for image in images):
                 notes["tag"] = (
@@ -60,20 +62,22 @@ def load(
         click.echo(note)
 
 
-def _is_file(name: str) -> bool:
+def _is_archive_path(name: str) -> bool:
     return Path(name).is_file() or name.startswith(("/", ".")) or name.endswith(_ARCHIVES)
 
 
 @contextmanager
-def _archive(name: str, engine: str | None) -> Iterator[Path]:
-    if _is_file(name):
+def _open_image_archive(name: str, engine: str | None) -> Iterator[Path]:
+    if _is_archive_path(name):
         EXISTING_FILE.convert(name, None, click.get_current_context())
     with (
-        uncompressed(Path(name)) if _is_file(name) else saved(name, engine) as plain,
-        importable(plain, Path(name)) as archive,
+        uncompressed_archive(Path(name))
+        if _is_archive_path(name)
+        else saved_image_archive(name, engine) as plain,
+        importable_archive(plain, Path(name)) as archive,
     ):
         yield archive
 
 
-def _report(images: list[str], node: str, error: str) -> None:
+def _print_load_result(images: list[str], node: str, error: str) -> None:
     click.echo(f"{node}: {error or 'loaded ' + ', '.join(images)}", err=bool(error))

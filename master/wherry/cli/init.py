@@ -9,10 +9,16 @@ from click.core import ParameterSource
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
-from wherry.machine.certificates.dates import SET_CLOCK, mismatch
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.init import SAN_HELP, Cluster, initialise, parse_host, parse_sans
-from wherry.machine.layout import Host
+from wherry.machine.certificates.dates import SET_CLOCK, validity_problem
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.init import (
+    SAN_HELP,
+    ClusterInitOptions,
+    initialise_cluster,
+    parse_host,
+    parse_sans,
+)
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.ranges import SERVICE_CIDR, SERVICE_HELP
 from wherry.process.flags import DIRECTORY, Command, Flag
@@ -35,9 +41,9 @@ def command(
     ] = False,
 ) -> None:
     """Create the certificate authority, certificates, tokens and kubeconfig of a cluster."""
-    running = lock.holder(directory)
+    running = lock.current_holder(directory)
     if running is not None and running.pid and not running.name:
-        raise ConfigError(lock.in_use(directory, running))
+        raise ConfigError(lock.in_use_message(directory, running))
     masters = tuple(map(parse_host, master))
     # A master's own directory: the defaults would point its kubeconfig at another server.
     known = read_masters(directory)
@@ -49,13 +55,15 @@ def command(
             port = known.ports["secure"]
         if source("service_cidr") is ParameterSource.DEFAULT:
             service_cidr = str(known.flags.get("service-cidr", service_cidr))
-    masters = masters or (Host("master-1", "127.0.0.1"),)
+    masters = masters or (ClusterHost("master-1", "127.0.0.1"),)
     nodes, sans = tuple(map(parse_host, node)), parse_sans(tls_san)
     shared = known.api_address
-    cluster = Cluster(directory, masters, nodes, service_cidr, port, hollow, sans, shared)
+    cluster = ClusterInitOptions(
+        directory, masters, nodes, service_cidr, port, hollow, sans, shared
+    )
     now_s = SystemClock().now()
-    written = initialise(cluster, now_s=now_s, renew=renew)
-    if why := mismatch([Pairs(directory / "pki").read("ca")], now_s):
+    written = initialise_cluster(cluster, now_s=now_s, renew=renew)
+    if why := validity_problem([KeyPairFiles(directory / "pki").read("ca")], now_s):
         raise ConfigError(
             f"{why}; {SET_CLOCK}; if it is right, remove pki/ca.crt and run this again"
         )

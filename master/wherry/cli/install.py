@@ -22,34 +22,34 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.volumes import rehearsal
-from wherry.cli.consent import NOTHING_CHANGED, Consent, EtcdObjectsFlag
+from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
 from wherry.client.clock import SystemClock
 from wherry.machine import life_cycle
 from wherry.machine.backup import runtime_settings
-from wherry.machine.backup.prepare import Prepared, Request
+from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest
 from wherry.machine.certificates.obtain import TIMEOUT_S
 from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.install import checks, packages, paths, steps, texts, upgrade
 from wherry.machine.install.commands import as_root
-from wherry.machine.install.facts import Facts, Wanted
-from wherry.machine.install.observe import observe, observe_installed, read_record
-from wherry.machine.install.perform import Performer
-from wherry.machine.install.plan import plan
+from wherry.machine.install.facts import DesiredInstallation, MachineFacts
+from wherry.machine.install.observe import observe_installed, observe_machine, read_record
+from wherry.machine.install.perform import StepRunner
+from wherry.machine.install.plan import plan_install
 from wherry.machine.install.record import Record
 from wherry.machine.install.wanted import data_directory
-from wherry.machine.install.wanted import wanted as wanted_from
+from wherry.machine.install.wanted import desired_installation as wanted_from
 from wherry.machine.join.join_token import parse_token
-from wherry.machine.join.run import join
+from wherry.machine.join.run import join_cluster
 from wherry.machine.join.server import parse_address
 from wherry.machine.life_cycle import Stage
 from wherry.machine.recovery import master as recovered
-from wherry.machine.recovery.file import Recovery, parse_location, shown
+from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
 from wherry.machine.recovery.volumes import restore_volumes
-from wherry.machine.settings.flags import parse
+from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
-from wherry.machine.step_back.plan import Plan
-from wherry.machine.step_back.rollback import keep_pod_security, plan_rollback
+from wherry.machine.step_back.plan import StepBackPlan
+from wherry.machine.step_back.rollback import pin_pod_security_labels, plan_rollback
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, Argument, Command, Flag
 from wherry.system.text import read_text
@@ -126,7 +126,7 @@ def command(
         bool,
         "Go back to the version before the last upgrade; the cluster's objects stay as they are.",
     ] = False,
-    consent: Consent,
+    consent: ConsentFlags,
 ) -> None:
     """Install or upgrade Wherry on this machine, with real containers.
 
@@ -136,11 +136,11 @@ def command(
     """
     if rollback:
         _roll_back(consent)
-    given = parse(up_flags)
+    given = parse_up_arguments(up_flags)
     if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
-    token = _token(server, token, token_file)
-    recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force or rehearse)
+    token = _read_join_token(server, token, token_file)
+    recovery = _load_recovery_file(recovery_file, server, has_flags=keep_nodes or force or rehearse)
     if etcd_objects and (recovery is None or rehearse):
         raise click.UsageError("--etcd-objects needs --restore FILE, without --rehearse")
     reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
@@ -150,12 +150,12 @@ def command(
             "--api-address and --datastore-endpoint"
         )
     if registry_mirror:
-        texts.mirror(registry_mirror)
+        texts.render_mirror_hosts(registry_mirror)
     installer = _Installer(
         # The saved master may have run no pods.
         given=given if recovery is None else {**given, "role": ["master", "node"]},
         mirror=registry_mirror,
-        daily_backup=daily_backup and _directory(daily_backup),
+        daily_backup=daily_backup and _validate_backup_directory(daily_backup),
         firewall=firewall,
         snapshot=snapshot,
         trial=trial,
@@ -163,20 +163,20 @@ def command(
         timeout_s=timeout_s,
         consent=consent,
     )
-    request = Request(
+    request = RestoreRequest(
         name=str(given.get("name", "")),
         address=str(given.get("address", "")),
         force=force or rehearse,
-        datastore=Datastore.of(given) if ENDPOINT in given else None,
+        datastore=Datastore.from_flags(given) if ENDPOINT in given else None,
         etcd_objects=etcd_objects,
     )
     with as_root("install"):
         if consent.dry_run:
-            _list_changes(installer, server, recovery, request, rehearse=rehearse)
+            _print_dry_run(installer, server, recovery, request, rehearse=rehearse)
         elif recovery is not None and rehearse:
-            _rehearse(installer, recovery, request)
+            _rehearse_restore(installer, recovery, request)
         elif recovery is not None:
-            _restore(installer, recovery, request, keep_nodes=keep_nodes)
+            _restore_from_backup(installer, recovery, request, keep_nodes=keep_nodes)
         elif server is not None:
             _join(installer, server, token)
         else:
@@ -195,7 +195,7 @@ class _Installer:
     trial: bool
     ignored_checks: tuple[str, ...]
     timeout_s: float
-    consent: Consent
+    consent: ConsentFlags
     warned: set[str] = field(default_factory=set)
 
     @cached_property
@@ -203,12 +203,12 @@ class _Installer:
         return data_directory(self.given)
 
     @cached_property
-    def performer(self) -> Performer:
-        return Performer(
+    def step_runner(self) -> StepRunner:
+        return StepRunner(
             Record(data_dir=str(self.data_dir)), click.echo, SystemClock(), self.timeout_s
         )
 
-    def examine(self, *, joining: bool = False) -> tuple[Wanted, Facts]:
+    def inspect_machine(self, *, joining: bool = False) -> tuple[DesiredInstallation, MachineFacts]:
         """Return the desired installation and the machine's state, once the checks have passed."""
         wanted = wanted_from(self.given, joining=joining)
         wanted = replace(
@@ -219,26 +219,26 @@ class _Installer:
             daily_backup=self.daily_backup,
             trial=wanted.trial if self.trial else None,
         )
-        facts = observe(wanted, SystemClock().now())
-        _check(wanted, facts, self.ignored_checks, self.warned)
+        facts = observe_machine(wanted, SystemClock().now())
+        _run_preflight_checks(wanted, facts, self.ignored_checks, self.warned)
         return wanted, facts
 
 
 def _install(installer: _Installer) -> None:
     """Install or upgrade this machine, also after a `wherry restore`."""
-    wanted, facts = installer.examine()
+    wanted, facts = installer.inspect_machine()
     if restored := recovered.runtime_steps(wanted, facts):
-        installer.performer.perform(restored)
-        wanted, facts = installer.examine()
-    installer.performer.perform(plan(wanted, facts))
-    click.echo("\n".join(_greeting(wanted, facts)))
+        installer.step_runner.perform(restored)
+        wanted, facts = installer.inspect_machine()
+    installer.step_runner.perform(plan_install(wanted, facts))
+    click.echo("\n".join(_next_steps_lines(wanted, facts)))
 
 
 def _join(installer: _Installer, server: str, token: str) -> None:
     """Join before installing, so that a wrong token changes nothing and the ranges are known."""
-    given, (wanted, _) = installer.given, installer.examine(joining=True)
+    given, (wanted, _) = installer.given, installer.inspect_machine(joining=True)
     click.echo(_describe_join(server, wanted))
-    join(
+    join_cluster(
         wanted.data_dir,
         token,
         server,
@@ -250,70 +250,72 @@ def _join(installer: _Installer, server: str, token: str) -> None:
     _install(installer)
 
 
-def _restore(
-    installer: _Installer, recovery: Recovery, request: Request, *, keep_nodes: bool
+def _restore_from_backup(
+    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest, *, keep_nodes: bool
 ) -> None:
     """Make this machine the cluster of a backup location."""
-    if prepared := _review_archive(installer, recovery, request, rehearse=False):
+    if prepared := _confirm_archive_restore(installer, recovery, request, rehearse=False):
         recovered.restore_master(recovery, prepared, click.echo)
     _start_with_volumes(installer, recovery, keep_nodes=keep_nodes)
 
 
-def _rehearse(installer: _Installer, recovery: Recovery, request: Request) -> None:
+def _rehearse_restore(
+    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest
+) -> None:
     """Make this machine an isolated copy. The real cluster loses nothing, so nobody is asked."""
-    if prepared := _review_archive(installer, recovery, request, rehearse=True):
+    if prepared := _confirm_archive_restore(installer, recovery, request, rehearse=True):
         recovered.restore_master(recovery, prepared, click.echo)
     _start_with_volumes(installer, recovery, keep_nodes=False)
 
 
-def _list_changes(
+def _print_dry_run(
     installer: _Installer,
     server: str | None,
-    recovery: Recovery | None,
-    request: Request,
+    recovery: RecoveryFile | None,
+    request: RestoreRequest,
     *,
     rehearse: bool,
 ) -> None:
     """Print what the other modes would do."""
     if recovery is not None:
-        _review_archive(installer, recovery, request, rehearse=rehearse)
-        click.echo(f"restore the cluster and its volumes from {shown(recovery.location)}")
-    wanted, facts = installer.examine(joining=server is not None)
+        _confirm_archive_restore(installer, recovery, request, rehearse=rehearse)
+        click.echo(f"restore the cluster and its volumes from {redact_location(recovery.location)}")
+    wanted, facts = installer.inspect_machine(joining=server is not None)
     if server is not None:
         click.echo(_describe_join(server, wanted))
-    click.echo("\n".join([*map(steps.describe, plan(wanted, facts)), NOTHING_CHANGED]))
+    click.echo("\n".join([*map(steps.describe, plan_install(wanted, facts)), NOTHING_CHANGED]))
 
 
-def _review_archive(
-    installer: _Installer, recovery: Recovery, request: Request, *, rehearse: bool
-) -> Prepared | None:
+def _confirm_archive_restore(
+    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest, *, rehearse: bool
+) -> PreparedRestore | None:
     """Return the agreed restore of the masters' archive; None if an earlier run completed that."""
-    if not recovered.needs_store(recovery, installer.data_dir, rehearse=rehearse):
+    if not recovered.needs_store_restore(recovery, installer.data_dir, rehearse=rehearse):
         return None
-    (wanted, facts), dry_run = installer.examine(), installer.consent.dry_run
+    (wanted, facts), dry_run = installer.inspect_machine(), installer.consent.dry_run
     if not dry_run:
-        installer.performer.perform(recovered.restic_steps(wanted, facts))
+        installer.step_runner.perform(recovered.restic_steps(wanted, facts))
     elif "restic" not in facts.programs:
         click.echo(
             "warning: cannot tell what is lost or restored: install restic to see it", err=True
         )
         return None
 
-    def make_plan() -> tuple[Plan, Prepared]:
+    def make_plan() -> tuple[StepBackPlan, PreparedRestore]:
         prepared = recovered.prepare_master(
             recovery, wanted, facts, request, click.echo, rehearse=rehearse, dry_run=dry_run
         )
         return prepared.plan, prepared
 
     consent = replace(installer.consent, yes=True) if rehearse else installer.consent
-    return consent.review(make_plan, force=request.force)
+    return consent.confirm_plan(make_plan, force=request.force)
 
 
-def _start_with_volumes(installer: _Installer, recovery: Recovery, *, keep_nodes: bool) -> None:
-    performer = installer.performer
-    performer.perform(runtime_settings.put_back(installer.data_dir))
-    wanted, facts = installer.examine()
-    performer.perform(plan(wanted, facts))
+def _start_with_volumes(installer: _Installer, recovery: RecoveryFile, *, keep_nodes: bool) -> None:
+    performer = installer.step_runner
+    performer.perform(runtime_settings.restore_settings_steps(installer.data_dir))
+    wanted, facts = installer.inspect_machine()
+    performer.perform(plan_install(wanted, facts))
     asyncio.run(
         restore_volumes(
             recovery,
@@ -323,21 +325,21 @@ def _start_with_volumes(installer: _Installer, recovery: Recovery, *, keep_nodes
             pulls_images=performer.pulls_images,
         )
     )
-    life_cycle.end(wanted.data_dir, Stage.RECOVERING)
-    click.echo("\n".join(_greeting(wanted, facts)))
+    life_cycle.end_stage(wanted.data_dir, Stage.RECOVERING)
+    click.echo("\n".join(_next_steps_lines(wanted, facts)))
 
 
-def _describe_join(server: str, wanted: Wanted) -> str:
+def _describe_join(server: str, wanted: DesiredInstallation) -> str:
     return f"join the cluster of {server}, with its certificates in {wanted.data_dir}"
 
 
-def _directory(text: str) -> str:
+def _validate_backup_directory(text: str) -> str:
     if not os.path.isdir(text):  # noqa: PTH112  # never raises
         raise ConfigError(f"--daily-backup {text}: there is no such directory; make or mount it")
     return str(Path(text).absolute())
 
 
-def _roll_back(consent: Consent) -> NoReturn:
+def _roll_back(consent: ConsentFlags) -> NoReturn:
     """Replace this process with `wherry install` of the version before the last upgrade.
 
     The earlier version's installer writes the systemd units that the earlier version needs.
@@ -349,13 +351,13 @@ def _roll_back(consent: Consent) -> NoReturn:
         earlier = upgrade.rollback_target(installed)
         click.echo(f"go back to Wherry {installed.release_of(earlier)} in {earlier}")
 
-        def make_plan() -> tuple[Plan, Plan]:
+        def make_plan() -> tuple[StepBackPlan, StepBackPlan]:
             step_back = plan_rollback(data_dir, installed.release_of(earlier))
             return step_back, step_back
 
-        step_back = consent.review(make_plan)
+        step_back = consent.confirm_plan(make_plan)
         if not consent.dry_run:
-            keep_pod_security(data_dir, step_back, click.echo)
+            pin_pod_security_labels(data_dir, step_back, click.echo)
     command = upgrade.rollback_command(installed, earlier, sys.argv[1:])
     try:
         os.execv(command[0], command)  # noqa: S606  # no shell
@@ -365,19 +367,21 @@ def _roll_back(consent: Consent) -> NoReturn:
         ) from error
 
 
-def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Recovery | None:
+def _load_recovery_file(
+    file: Path | None, server: str | None, *, has_flags: bool
+) -> RecoveryFile | None:
     if file is None:
         if has_flags:
             raise click.UsageError("--rehearse, --keep-nodes and --force need --restore FILE")
         return None
     if server is not None:
         raise click.UsageError("--restore creates the first master, and the others --join it")
-    recovery = read_config(file, Recovery)
+    recovery = read_config(file, RecoveryFile)
     parse_location(recovery.location)
     return recovery
 
 
-def _token(server: str | None, token: str | None, file: Path | None) -> str:
+def _read_join_token(server: str | None, token: str | None, file: Path | None) -> str:
     if server is None:
         if token is not None or file is not None:
             raise click.UsageError("a token needs --join ADDRESS")
@@ -390,9 +394,11 @@ def _token(server: str | None, token: str | None, file: Path | None) -> str:
     return text
 
 
-def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str]) -> None:
+def _run_preflight_checks(
+    wanted: DesiredInstallation, facts: MachineFacts, ignored: tuple[str, ...], said: set[str]
+) -> None:
     failed = []
-    for finding in checks.check(wanted, facts):
+    for finding in checks.run_preflight_checks(wanted, facts):
         if finding.fatal and finding.check not in ignored:
             failed.append(f"\n  [{finding.check}] {finding.message}")
         elif finding.check not in said:
@@ -404,7 +410,7 @@ def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str
         )
 
 
-def _greeting(wanted: Wanted, facts: Facts) -> Iterator[str]:
+def _next_steps_lines(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[str]:
     if not wanted.master:
         yield "this node is ready; on a master: kubectl get nodes"
         return
@@ -420,4 +426,6 @@ def _greeting(wanted: Wanted, facts: Facts) -> Iterator[str]:
     else:
         yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
         yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
-    yield from packages.by_hand(facts.lacks(wanted), facts.system, facts.manager)
+    yield from packages.manual_install_hints(
+        facts.missing_programs(wanted), facts.system, facts.manager
+    )

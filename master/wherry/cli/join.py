@@ -8,7 +8,7 @@ import click
 from wherry.machine.certificates.obtain import TIMEOUT_S
 from wherry.machine.directory import installed_directory
 from wherry.machine.install import paths
-from wherry.machine.join.run import join
+from wherry.machine.join.run import join_cluster
 from wherry.machine.settings.files import set_flags
 from wherry.process.flags import DIRECTORY, Command, Flag, Word
 
@@ -53,7 +53,7 @@ def command(
     A node's TOKEN is in a master's join.token, or made by 'wherry token create'.
     """
     directory = directory or installed_directory() or paths.DATA
-    report = join(
+    report = join_cluster(
         directory, token, server, roles=roles, name=name, address=address, timeout_s=timeout_s
     )
     click.echo(report)

@@ -9,7 +9,7 @@ from wherry.cli.access import DataDir
 from wherry.client.kubeconfig import user_files
 from wherry.machine import kubeconfig_file
 from wherry.machine.directory import default_directory
-from wherry.machine.kubeconfig import owner
+from wherry.machine.kubeconfig import context_owner
 from wherry.process.flags import Group, Word
 
 
@@ -33,7 +33,7 @@ def remove_command(name: Word = "wherry") -> None:
     """Remove the context NAME from kubectl's kubeconfig, with its cluster and user entries."""
     files = user_files(os.environ, Path.home())
     path = kubeconfig_file.file_to_change(files, name)
-    whose = owner(kubeconfig_file.read(path), name) or ""
+    whose = context_owner(kubeconfig_file.read_kubeconfig(path), name) or ""
     was_current = kubeconfig_file.current_context(files)[0] == name
     kubeconfig_file.remove_context(path, name)
     kubeconfig_file.forget_context(files, name, whose)

@@ -25,7 +25,7 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
-from wherry.cli.access import Access, Namespace
+from wherry.cli.access import ClusterAccessFlags, Namespace
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
@@ -39,7 +39,7 @@ can describe better."""
 _MOST_TAIL: Final = 10**9
 
 
-def _moment(text: str) -> int:
+def _parse_time_ns(text: str) -> int:
     """Parse an age such as `10m` or `1d12h`, or an RFC 3339 time, into nanoseconds since 1970."""
     if not text:
         return 0
@@ -69,9 +69,9 @@ def command(
     since: Annotated[
         int,
         "From this age (10m, 1d) or time.",
-        Flag("--since", "--since-time", default="", parse=_moment),
+        Flag("--since", "--since-time", default="", parse=_parse_time_ns),
     ],
-    until: Annotated[int, "Up to this age or time.", Flag(default="", parse=_moment)],
+    until: Annotated[int, "Up to this age or time.", Flag(default="", parse=_parse_time_ns)],
     tail: Annotated[
         int,
         click.IntRange(-1, _MOST_TAIL),
@@ -84,24 +84,24 @@ def command(
         "With pod and container, as one object on each line, or the text alone.",
         Flag("-o", "--output"),
     ] = "text",
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Search and follow the logs of a namespace's pods, deleted ones included.
 
     Such as `wherry logs deployment/web --since 1h --grep 'ERROR|WARN'`. The exit code is 1 if
     lines are missing because a node did not answer, or if a name matches nothing.
     """
-    config = access.load()
+    config = access.load_config()
     namespace = ALL_NAMESPACES if all_namespaces else namespace or config.namespace
-    kind, name = _object(object_, config)
+    kind, name = _parse_object_argument(object_, config)
     owner = f"{kind.kind}/{name}" if name else ""
     query = LogQuery(owner, selector, container, grep, since, until, follow)
     held = None if tail < 0 else deque[LogLine](maxlen=tail)
-    printer = _Printer(namespace, output, timestamps, held)
+    printer = _LogPrinter(namespace, output, timestamps, held)
 
     async def run() -> None:
         async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
-            await _search(api, namespace, kind, query, printer)
+            await _search_logs(api, namespace, kind, query, printer)
 
     try:
         asyncio.run(run())
@@ -111,7 +111,7 @@ def command(
 
 
 @dataclass(slots=True)
-class _Printer:
+class _LogPrinter:
     """Prints log lines and warnings; `held` buffers the last lines for `--tail` until `flush`."""
 
     namespace: str
@@ -120,7 +120,7 @@ class _Printer:
     held: deque[LogLine] | None
     failed: bool = False
 
-    async def show(self, lines: Sequence[LogLine]) -> None:
+    async def print_lines(self, lines: Sequence[LogLine]) -> None:
         if self.held is not None:
             self.held.extend(lines)
             return
@@ -136,24 +136,24 @@ class _Printer:
 
     async def flush(self) -> None:
         held, self.held = self.held, None
-        await self.show(list(held or ()))
+        await self.print_lines(list(held or ()))
 
-    def report(self, node: str, problem: str) -> None:
-        self.say(f"lines of node {node} are missing: {problem}", fails=True)
+    def report_missing_node(self, node: str, problem: str) -> None:
+        self.print_message(f"lines of node {node} are missing: {problem}", fails=True)
 
-    def say(self, message: str, *, fails: bool) -> None:
+    def print_message(self, message: str, *, fails: bool) -> None:
         self.failed |= fails
         click.echo(f"wherry: {message}", err=True)
 
 
-async def _search(
-    api: RestApi, namespace: str, kind: Kind, query: LogQuery, printer: _Printer
+async def _search_logs(
+    api: RestApi, namespace: str, kind: Kind, query: LogQuery, printer: _LogPrinter
 ) -> None:
     """Search and print the pod logs of `namespace`; use the nodes' archives if it was deleted."""
     missing: NotFoundError | None = None
     began = False
 
-    async def caught_up(selected: Selected | None) -> None:
+    async def on_caught_up(selected: Selected | None) -> None:
         nonlocal began
         began = True
         await printer.flush()
@@ -162,25 +162,39 @@ async def _search(
         if missing and not selected.pods:
             raise missing
         if missing:
-            printer.say(
+            printer.print_message(
                 f"namespace {namespace!r} does not exist; searched the archive", fails=False
             )
-        if found := await _mismatch(api, namespace, kind, query, selected):
+        if found := await _no_match_message(api, namespace, kind, query, selected):
             message, fails = found
-            printer.say(message + ("; waiting" if query.follow else ""), fails=fails)
+            printer.print_message(message + ("; waiting" if query.follow else ""), fails=fails)
 
     try:
-        await search(api, namespace, query, printer.show, printer.report, caught_up=caught_up)
+        await search(
+            api,
+            namespace,
+            query,
+            printer.print_lines,
+            printer.report_missing_node,
+            caught_up=on_caught_up,
+        )
     except NotFoundError as error:
         if began:  # deleted while it was followed
             raise
         missing = error
     if missing:
         archived = replace(query, deleted=True)
-        await search(api, namespace, archived, printer.show, printer.report, caught_up=caught_up)
+        await search(
+            api,
+            namespace,
+            archived,
+            printer.print_lines,
+            printer.report_missing_node,
+            caught_up=on_caught_up,
+        )
 
 
-async def _mismatch(
+async def _no_match_message(
     api: RestApi, namespace: str, kind: Kind, query: LogQuery, selected: Selected
 ) -> tuple[str, bool] | None:
     """Return (message, is an error) if the query's container or owner name matched no logs.
@@ -201,7 +215,7 @@ async def _mismatch(
     return f"no node has logs of {what} in namespace {namespace!r}; check the name and -n", True
 
 
-def _object(text: str, config: ClientConfig) -> tuple[Kind, str]:
+def _parse_object_argument(text: str, config: ClientConfig) -> tuple[Kind, str]:
     """Parse `POD` or `TYPE/NAME` into (kind, name); TYPE may be one of kubectl's short names."""
     word, slash, name = text.partition("/")
     if not slash:
@@ -209,7 +223,7 @@ def _object(text: str, config: ClientConfig) -> tuple[Kind, str]:
     if not (word and name):
         raise click.BadParameter(f"{text!r} is neither POD nor TYPE/NAME")
     with closing(RestReader(config, SystemClock())) as server:
-        return find_kind(word, server.served()), name
+        return find_kind(word, server.served_kinds()), name
 
 
 def format_text(line: LogLine, *, raw: bool, timestamps: bool, namespace: bool = False) -> str:

@@ -26,7 +26,7 @@ processes would otherwise share.
 """
 
 
-class _Lazy(click.Group):
+class _LazyCommandGroup(click.Group):
     context_class = help_text.HelpContext
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -39,7 +39,7 @@ class _Lazy(click.Group):
         if cmd_name not in SUBCOMMANDS:
             return None
         command: click.Command = importlib.import_module(SUBCOMMANDS[cmd_name].module).command
-        help_text.use_for(command)
+        help_text.install_help_context(command)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -59,7 +59,7 @@ class _Lazy(click.Group):
 
 
 @click.command(
-    cls=_Lazy,
+    cls=_LazyCommandGroup,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="'wherry COMMAND --help' has examples and flags, and 'wherry docs' the manual.",
 )
@@ -81,14 +81,14 @@ def main() -> None:
     try:
         wherry()
     except WherryError as error:
-        click.echo(f"wherry: {describe(error)}", err=True)
+        click.echo(f"wherry: {describe_error(error)}", err=True)
         sys.exit(2)
 
 
-def describe(error: WherryError) -> str:
+def describe_error(error: WherryError) -> str:
     """Return an error's message, with the remedy if a local cluster refuses the connection."""
     if "Connection refused" not in str(error):
         return str(error)
-    from wherry.local.access import advise_start
+    from wherry.local.access import start_cluster_hint
 
-    return f"{error}{advise_start(str(error))}"
+    return f"{error}{start_cluster_hint(str(error))}"

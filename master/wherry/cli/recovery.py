@@ -8,16 +8,16 @@ from typing import Annotated, Final
 
 import click
 
-from wherry.addons.backup.catalogue import runs
+from wherry.addons.backup.catalogue import group_into_runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
-from wherry.machine.recovery.file import Recovery, parse_location, shown
-from wherry.machine.recovery.master import newest_archive, snapshots
-from wherry.machine.recovery.setup import setup as set_up
+from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
+from wherry.machine.recovery.master import list_snapshots, newest_archive
+from wherry.machine.recovery.setup import set_up_backups as set_up
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, File, Flag, Group, Word
 from wherry.system.text import read_text
@@ -63,7 +63,7 @@ def setup(
         "Download and check each PVC's backup about monthly.  [default: yes for a new location]",
         Flag("--verify/--no-verify"),
     ] = None,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Send the cluster's backups to LOCATION, and write the recovery FILE.
 
@@ -92,7 +92,7 @@ def setup(
 
     async def run(api: RestApi) -> None:
         done = await set_up(api, location, file, login, given)
-        click.echo(f"backups go to {shown(location)}")
+        click.echo(f"backups go to {redact_location(location)}")
         click.echo(f"{file} decrypts all of them: keep it safe, away from the cluster's machines")
         click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
         if done.unsaved:
@@ -107,7 +107,7 @@ def setup(
         except NotFoundError:
             click.echo("warning: nothing is saved until the masters have --enable backup", err=True)
 
-    access.run(run)
+    access.run_with_api(run)
     if location.startswith("/") and Path(location).stat().st_dev == Path("/").stat().st_dev:
         click.echo(
             f"warning: {location} is on this machine's system disk, not on a network share",
@@ -121,13 +121,13 @@ def check(file: File) -> None:
 
     This needs no running cluster.
     """
-    recovery = read_config(file, Recovery)
+    recovery = read_config(file, RecoveryFile)
     archive = asyncio.run(newest_archive(recovery))
     now = SystemClock().now()
-    found = runs(asyncio.run(snapshots(recovery.volumes)), now)
+    found = group_into_runs(asyncio.run(list_snapshots(recovery.volumes_secret_data)), now)
     rows = [(archive.at, archive.is_future(now), "the masters' archive")]
     for run in {run.uid: run for run in found if run.record}.values():
-        what = f"PVC {run.tag('namespace')}/{run.tag('claim')}"
+        what = f"PVC {run.tag_value('namespace')}/{run.tag_value('claim')}"
         rows.append((run.at, run.future, what if run.files else f"{what} (a dump, no files)"))
     for at, future, what in rows:
         click.echo(f"{format_time(at)}   {what}{'; this date is in the future' if future else ''}")

@@ -7,14 +7,19 @@ import click
 from click.core import ParameterSource
 
 from wherry.api.times import format_time
-from wherry.cli.consent import NOTHING_CHANGED, Consent, EtcdObjectsFlag
-from wherry.machine.backup.prepare import Prepared, Request, prepare_restore, refuse_in_use
+from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
+from wherry.machine.backup.prepare import (
+    PreparedRestore,
+    RestoreRequest,
+    prepare_restore,
+    require_directory_unused,
+)
 from wherry.machine.backup.restore import perform_restore
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.step_back.plan import Plan
+from wherry.machine.step_back.plan import StepBackPlan
 from wherry.process.flags import DIRECTORY, FILE, Command, File
 
 
@@ -43,7 +48,7 @@ def command(
         bool,
         ("Even if a quorum of the old cluster answers, or revoked credentials become valid again."),
     ] = False,
-    consent: Consent,
+    consent: ConsentFlags,
 ) -> None:
     """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
 
@@ -55,7 +60,7 @@ def command(
     source = click.get_current_context().get_parameter_source("datastore_endpoint")
     if snapshot and etcd_objects == "keep":
         raise click.UsageError("--etcd-objects keep restores no objects, so it takes no --snapshot")
-    request = Request(
+    request = RestoreRequest(
         name=name,
         address=address,
         force=force,
@@ -65,13 +70,13 @@ def command(
         snapshot=snapshot,
     )
 
-    def make_plan() -> tuple[Plan, Prepared]:
+    def make_plan() -> tuple[StepBackPlan, PreparedRestore]:
         if not consent.dry_run:
-            refuse_in_use(directory)
+            require_directory_unused(directory)
         prepared = prepare_restore(file, directory, request)
         return prepared.plan, prepared
 
-    prepared = consent.review(make_plan, force=force)
+    prepared = consent.confirm_plan(make_plan, force=force)
     if consent.dry_run:
         click.echo(NOTHING_CHANGED)
         return

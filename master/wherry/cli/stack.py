@@ -15,35 +15,35 @@ import click
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.yaml_text import encode_all
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.process.flags import EXISTING_FILE, Argument, Flag, Group
 from wherry.stack import parser
-from wherry.stack.convert import convert
-from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, find, rewrites_key
-from wherry.stack.model import Project, Stack
-from wherry.stack.names import object_name, printable
-from wherry.stack.tables import stacks, tasks
+from wherry.stack.convert import convert_project
+from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, dns_rewrites_key, list_stack_objects
+from wherry.stack.model import ComposeProject, Stack
+from wherry.stack.names import escape_unprintable, object_name
+from wherry.stack.tables import format_pods_table, format_stacks_table
 
 T = TypeVar("T")
 _LISTED: Final = (*WORKLOADS, CLAIM, kinds.SERVICE)
 
 
-def _namespace(name: str) -> str:
+def _validate_stack_name(name: str) -> str:
     if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
         raise click.BadParameter("it names a namespace: use up to 63 of a-z, 0-9 and '-'")
     return name
 
 
-_Name = Annotated[str, Argument(parse=_namespace)]
+_Name = Annotated[str, Argument(parse=_validate_stack_name)]
 _Timeout = Annotated[
     float, click.FloatRange(min=0), "How long to wait for a service.", Flag(metavar="SECONDS")
 ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Project:
+class _ProjectFlags:
     files: Annotated[
         tuple[Path, ...],
         EXISTING_FILE,
@@ -80,7 +80,7 @@ def command() -> None:
 def deploy(
     *,
     name: _Name,
-    flags: _Project,
+    flags: _ProjectFlags,
     dry_run: Annotated[bool, "Let the API server check it, and change nothing."] = False,
     detach: Annotated[
         bool, "Wait only where depends_on asks for it.", Flag("-d", "--detach")
@@ -92,22 +92,27 @@ def deploy(
         Flag(metavar="SERVICE"),
     ] = (),
     timeout: _Timeout = 900,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Create or update a stack, and delete the objects that its Compose files no longer define."""
-    parsed, first = _converted(parser.Request(name=name, **asdict(flags)), _say)
+    parsed, first = _convert_project(
+        parser.ComposeRequest(name=name, **asdict(flags)), _print_escaped
+    )
     if unknown := [each for each in change_storage if each not in parsed.model["services"]]:
         raise click.BadParameter(
             f"there is no service {unknown[0]!r}", param_hint="--change-storage"
         )
 
     async def run(api: RestApi) -> None:
-        claims = [claim["metadata"]["name"] for claim in await find(api, [CLAIM], first.name)]
-        stack = _accepted(convert(replace(parsed, claims=claims)))
+        claims = [
+            claim["metadata"]["name"]
+            for claim in await list_stack_objects(api, [CLAIM], first.name)
+        ]
+        stack = _require_no_refusals(convert_project(replace(parsed, claims=claims)))
         for note in stack.notes:
             if note not in first.notes:
-                _say(f"{note}, which exists already")
-        await Deployer(api, stack.name, _say, timeout).deploy(
+                _print_escaped(f"{note}, which exists already")
+        await Deployer(api, stack.name, _print_escaped, timeout).deploy(
             stack,
             dry_run=dry_run,
             detach=detach,
@@ -115,21 +120,23 @@ def deploy(
             change_storage=[object_name(name) for name in change_storage],
         )
         if not dry_run:
-            click.echo(stacks(await find(api, _LISTED, stack.name)))
+            click.echo(format_stacks_table(await list_stack_objects(api, _LISTED, stack.name)))
 
-    access.run(run)
+    access.run_with_api(run)
 
 
 @command.command("convert")
-def convert_(name: _Name, flags: _Project) -> None:
+def convert_(name: _Name, flags: _ProjectFlags) -> None:
     """Print a stack's Kubernetes manifests; notes on the conversion go to standard error."""
-    say = partial(_say, err=True)
-    _, stack = _converted(parser.Request(name=name, **asdict(flags)), say)
-    _refuse(stack.unfilled.values())
+    say = partial(_print_escaped, err=True)
+    _, stack = _convert_project(parser.ComposeRequest(name=name, **asdict(flags)), say)
+    _raise_refusals(stack.unfilled.values())
     if any(workload.needs for workload in stack.workloads):
         say("depends_on: manifests have no order; only `wherry stack deploy` waits")
     if stack.rewrites:  # as a manifest, `kubectl apply` would remove the ConfigMap's other keys
-        patch = json.dumps({"data": {rewrites_key(stack.name): "\n".join([*stack.rewrites, ""])}})
+        patch = json.dumps(
+            {"data": {dns_rewrites_key(stack.name): "\n".join([*stack.rewrites, ""])}}
+        )
         say("the rewrites are not among the manifests; create the ConfigMap if need be, and run:")
         say(f"  kubectl -n kube-system patch configmap coredns-custom -p {shlex.quote(patch)}")
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": stack.name}}
@@ -138,27 +145,29 @@ def convert_(name: _Name, flags: _Project) -> None:
 
 
 @command.command()
-def ls(*, access: Access) -> None:
+def ls(*, access: ClusterAccessFlags) -> None:
     """List the stacks, including removed ones whose PersistentVolumeClaims still exist.
 
     A user who may not list all namespaces sees the stack in the kubeconfig's namespace.
     """
     try:
-        found = access.run(lambda api: find(api, _LISTED))
+        found = access.run_with_api(lambda api: list_stack_objects(api, _LISTED))
     except ForbiddenError:
-        namespace = access.load().namespace
-        found = access.run(lambda api: find(api, _LISTED, namespace))
-        _say(f"only namespace {namespace} is shown: you may not list all namespaces", err=True)
-    click.echo(stacks(found))
+        namespace = access.load_config().namespace
+        found = access.run_with_api(lambda api: list_stack_objects(api, _LISTED, namespace))
+        _print_escaped(
+            f"only namespace {namespace} is shown: you may not list all namespaces", err=True
+        )
+    click.echo(format_stacks_table(found))
 
 
 @command.command()
-def ps(*, name: _Name, access: Access) -> None:
+def ps(*, name: _Name, access: ClusterAccessFlags) -> None:
     """List the pods of a stack."""
-    pods = access.run(lambda api: find(api, [kinds.POD], name))
+    pods = access.run_with_api(lambda api: list_stack_objects(api, [kinds.POD], name))
     if not pods:
         raise ConfigError(f"no pods found in stack {name}")
-    click.echo(tasks(pods, SystemClock().now()))
+    click.echo(format_pods_table(pods, SystemClock().now()))
 
 
 @command.command()
@@ -167,32 +176,36 @@ def rm(
     name: _Name,
     volumes: Annotated[bool, "Also delete its PVCs, and so their data."] = False,
     timeout: _Timeout = 900,
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Remove a stack. Its namespace is kept, and so are its claims unless --volumes is given."""
-    access.run(lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes))
+    access.run_with_api(
+        lambda api: Deployer(api, name, _print_escaped, timeout).remove(volumes=volumes)
+    )
 
 
-def _converted(request: parser.Request, say: Callable[[str], None]) -> tuple[Project, Stack]:
+def _convert_project(
+    request: parser.ComposeRequest, say: Callable[[str], None]
+) -> tuple[ComposeProject, Stack]:
     if request.node_paths and not request.node:
         raise click.UsageError("--node-path needs --node")
-    project, notes = parser.load(request, os.environ)
-    stack = _accepted(convert(project))
+    project, notes = parser.load_project(request, os.environ)
+    stack = _require_no_refusals(convert_project(project))
     for note in (*notes, *stack.notes):
         say(note)
     return project, stack
 
 
-def _accepted(stack: Stack) -> Stack:
+def _require_no_refusals(stack: Stack) -> Stack:
     if stack.refusals:
-        _refuse([*stack.refusals, *stack.unfilled.values()])
+        _raise_refusals([*stack.refusals, *stack.unfilled.values()])
     return stack
 
 
-def _refuse(reasons: Collection[str]) -> None:
+def _raise_refusals(reasons: Collection[str]) -> None:
     if reasons:
-        raise ConfigError("\n  ".join(["the stack is refused:", *map(printable, reasons)]))
+        raise ConfigError("\n  ".join(["the stack is refused:", *map(escape_unprintable, reasons)]))
 
 
-def _say(text: str, *, err: bool = False) -> None:
-    click.echo(printable(text), err=err)
+def _print_escaped(text: str, *, err: bool = False) -> None:
+    click.echo(escape_unprintable(text), err=err)

@@ -9,15 +9,15 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.directory import default_directory, own_directory
-from wherry.machine.status.gather import gather
+from wherry.machine.directory import default_directory, default_up_directory
+from wherry.machine.status.gather import gather_facts
 from wherry.machine.status.report import (
     as_json,
     format_report,
-    judge,
-    worst,
+    status_rows,
+    worst_level,
 )
-from wherry.machine.status.rows import Level, Row
+from wherry.machine.status.rows import Severity, StatusRow
 from wherry.process.flags import Command, Output
 
 
@@ -28,22 +28,22 @@ def command(*, data_dir: DataDir = None, output: Output = "text") -> None:
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.
     """
-    directory, facts = (data_dir or own_directory()).absolute(), None
+    directory, facts = (data_dir or default_up_directory()).absolute(), None
     try:
         directory = (data_dir or default_directory()).absolute()
-        facts = asyncio.run(gather(directory, SystemClock().now()))
+        facts = asyncio.run(gather_facts(directory, SystemClock().now()))
     except ConfigError as error:
-        rows, text = [Row("directory", Level.UNKNOWN, str(error))], f"UNKNOWN: {error}"
+        rows, text = [StatusRow("directory", Severity.UNKNOWN, str(error))], f"UNKNOWN: {error}"
     except OSError as error:
         why = (
             f"cannot read {error.filename}: {error.strerror}; run this as the user of 'wherry up', "
             "and with its --data-dir"
         )
-        rows, text = [Row("directory", Level.UNKNOWN, why)], f"UNKNOWN: {why}"
+        rows, text = [StatusRow("directory", Severity.UNKNOWN, why)], f"UNKNOWN: {why}"
     else:
-        rows = judge(facts)
+        rows = status_rows(facts)
         text = format_report(str(directory), rows)
     if output == "json":
         text = json.dumps(as_json(str(directory), rows, facts), indent=2)
     click.echo(text)
-    sys.exit(worst(rows))
+    sys.exit(worst_level(rows))

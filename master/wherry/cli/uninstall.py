@@ -6,16 +6,16 @@ from typing import Annotated
 
 import click
 
-from wherry.cli.consent import NOTHING_CHANGED, Consent
+from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags
 from wherry.client.clock import SystemClock
 from wherry.machine.install import paths, provisioned, steps
 from wherry.machine.install.commands import as_root
-from wherry.machine.install.observe import observe_installed, read, read_record
-from wherry.machine.install.perform import Performer
-from wherry.machine.install.plan import first_record
+from wherry.machine.install.observe import observe_installed, read_record, read_text_or_empty
+from wherry.machine.install.perform import StepRunner
+from wherry.machine.install.plan import initial_record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import wanted as wanted_from
-from wherry.machine.masters.leave import leave, set_store_aside
+from wherry.machine.install.wanted import desired_installation as wanted_from
+from wherry.machine.masters.leave import leave_store_members, set_store_aside
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.step_back.purge import plan_purge
 from wherry.process.flags import Command
@@ -28,7 +28,7 @@ def command(
     keep_member: Annotated[
         bool, "On one of several masters: stay a member of the store, which then counts it as down."
     ] = False,
-    consent: Consent,
+    consent: ConsentFlags,
 ) -> None:
     """Stop this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
 
@@ -38,24 +38,28 @@ def command(
     dry_run = consent.dry_run
     with as_root("uninstall"):
         record, first = read_record(), list[steps.Step]()
-        if record is None and provisioned.unit_flags(read(paths.UNIT)) is not None:
+        if record is None and provisioned.unit_flags(read_text_or_empty(paths.UNIT)) is not None:
             # Scripts of an earlier release have set this host up: its settings are in the unit.
             wanted = wanted_from({})
-            record = first_record(observe_installed(wanted.data_dir), wanted.data_dir, wanted.node)
-            first.append(steps.Remember(record))
+            record = initial_record(
+                observe_installed(wanted.data_dir), wanted.data_dir, wanted.node
+            )
+            first.append(steps.SaveRecord(record))
             if wanted.settings and not purge:
-                first.append(steps.Write(paths.SETTINGS, wanted.settings, 0o600))
+                first.append(steps.WriteFile(paths.SETTINGS, wanted.settings, 0o600))
         if record is None:
             click.echo(f"Wherry is not installed here: there is no {paths.RECORD}")
             return
         data = Path(record.data_dir)
         if purge:
             others = _has_other_masters(data, keep_member=keep_member)
-            consent.review(lambda: (plan_purge(data, has_other_masters=others), None))
-        performer = Performer(record, click.echo, SystemClock())
-        left = not keep_member and asyncio.run(leave(data, click.echo, dry_run=dry_run))
+            consent.confirm_plan(lambda: (plan_purge(data, has_other_masters=others), None))
+        performer = StepRunner(record, click.echo, SystemClock())
+        left = not keep_member and asyncio.run(
+            leave_store_members(data, click.echo, dry_run=dry_run)
+        )
         if left and not dry_run:
-            performer.perform([steps.Stop(paths.SERVICE)])
+            performer.perform([steps.StopService(paths.SERVICE)])
             click.echo(f"move the store to {set_store_aside(data)}")
         installed = observe_installed(data)
         planned = [*first, *plan_removal(record, installed, purge=purge)]
@@ -69,4 +73,6 @@ def _has_other_masters(data: Path, *, keep_member: bool) -> bool:
     cluster = read_masters(data)
     if keep_member or cluster.datastore:
         return len(cluster.masters) > 1
-    return asyncio.run(leave(data, lambda _line: None, dry_run=True))  # a learner does not count
+    return asyncio.run(
+        leave_store_members(data, lambda _line: None, dry_run=True)
+    )  # a learner does not count

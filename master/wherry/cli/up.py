@@ -23,25 +23,25 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.client.kubeconfig import user_files
 from wherry.machine import kubeconfig_file, preflight
-from wherry.machine.directory import own_directory
+from wherry.machine.directory import default_up_directory
 from wherry.machine.last_exit import record_exit
-from wherry.machine.lock import locked
+from wherry.machine.lock import lock_data_directory
 from wherry.machine.plan import (
-    Machine,
-    plan,
+    MachineConfig,
+    plan_processes,
 )
-from wherry.machine.ranges import Ranges
-from wherry.machine.settings.files import effective
-from wherry.machine.settings.flags import Settings, parse
+from wherry.machine.ranges import ClusterRanges
+from wherry.machine.settings.files import effective_flags
+from wherry.machine.settings.flags import MachineSettings, parse_up_arguments
 from wherry.machine.settings.machine import machine_of
 from wherry.machine.settings.values import AUTO, as_arguments
 from wherry.machine.up.address import choose_address
 from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory
 from wherry.machine.up.real_node import refuse_default_runtime, refuse_installed
-from wherry.machine.up.supervise import MovedError, supervise
+from wherry.machine.up.supervise import MovedToEtcdError, supervise
 from wherry.process.command import process_command
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.spare import fork_spares
 from wherry.process.supervisor import STOP_ALL_S
 
@@ -51,34 +51,34 @@ _GIVEN = "wherry.up.given"
 of the command line itself."""
 
 
-class _Command(click.Command):
+class _CommandWithSettings(click.Command):
     """Parses the flags of the settings files as if they stood on the command line."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
-            given = parse(args)
+            given = parse_up_arguments(args)
         except click.UsageError:  # --help, or a mistake that click reports
             return super().parse_args(ctx, args)
         file = given.pop("config", None)
         config = None if file is None else Path(str(file))
         if config is not None and not os.path.lexists(config):  # click reports that, too
             return super().parse_args(ctx, args)
-        values = effective(given, config)
+        values = effective_flags(given, config)
         ctx.meta[_GIVEN] = values, config, tuple(args)
         return super().parse_args(ctx, as_arguments(values))
 
 
-@process_command("up", cls=_Command)
-def command(process: ProcessOptions, flags: Settings) -> None:
+@process_command("up", cls=_CommandWithSettings)
+def command(process: ProcessOptions, flags: MachineSettings) -> None:
     """Run and supervise all processes of this machine, until told to stop."""
     values, config, arguments = click.get_current_context().meta[_GIVEN]
-    directory = flags.data_dir or own_directory()
+    directory = flags.data_dir or default_up_directory()
     scratch = flags.ephemeral and flags.data_dir is None
     if not scratch:
         refuse_installed(directory, config)
-    machine = machine_of(flags, directory, _address(flags))
+    machine = machine_of(flags, directory, _resolve_address(flags))
     if "node" in flags.role and flags.runtime == "cri":
-        ranges = Ranges(machine.cluster_cidr, machine.service_cidr)
+        ranges = ClusterRanges(machine.cluster_cidr, machine.service_cidr)
         ipv6 = preflight.ipv6_address(flags.ipv6_address, machine.host, ranges)
         machine = replace(machine, ipv6_address=ipv6)
     if scratch:
@@ -87,11 +87,13 @@ def command(process: ProcessOptions, flags: Settings) -> None:
         refuse_default_runtime(machine.directory)
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
-    in_kubeconfig = _in_kubeconfig(flags.kubeconfig_context, machine.directory)
+    in_kubeconfig = _temporary_context(flags.kubeconfig_context, machine.directory)
     preload(machine)
-    spares = fork_spares(len(plan(machine)))  # before the lock, whose file they must not hold
+    spares = fork_spares(
+        len(plan_processes(machine))
+    )  # before the lock, whose file they must not hold
     try:
-        with locked(machine.directory, "wherry up") as lock:
+        with lock_data_directory(machine.directory, "wherry up") as lock:
             main = partial(
                 supervise,
                 machine,
@@ -99,9 +101,12 @@ def command(process: ProcessOptions, flags: Settings) -> None:
                 given=values,
                 spares=spares,
                 during=in_kubeconfig,
-                on_ready=_greet,
+                on_ready=_print_startup_hints,
             )
-            run(partial(record_exit, partial(_again_after_move, main, arguments), lock), process)
+            run(
+                partial(record_exit, partial(_rerun_after_etcd_move, main, arguments), lock),
+                process,
+            )
     finally:
         for spare in spares:
             spare.dismiss()
@@ -109,28 +114,30 @@ def command(process: ProcessOptions, flags: Settings) -> None:
             discard_directory(machine.directory)
 
 
-async def _again_after_move(
-    main: Callable[[Runtime], Awaitable[None]], arguments: Sequence[str], runtime: Runtime
+async def _rerun_after_etcd_move(
+    main: Callable[[ProcessRuntime], Awaitable[None]],
+    arguments: Sequence[str],
+    runtime: ProcessRuntime,
 ) -> None:
     """Run `main`; when its processes have ended for a move to etcd, become a new `wherry up`."""
     try:
         await main(runtime)
-    except* MovedError:
+    except* MovedToEtcdError:
         log.info("the cluster has moved to etcd; starting again")
         python = [sys.executable, *(["-I"] if sys.flags.isolated else [])]
         os.execv(sys.executable, [*python, "-m", "wherry.cli", "up", *arguments])  # noqa: S606  # no shell
 
 
-def _address(flags: Settings) -> str:
+def _resolve_address(flags: MachineSettings) -> str:
     if flags.address != AUTO:
         return flags.address
-    if found := choose_address(flags.data_dir or own_directory(), flags.apiserver):
+    if found := choose_address(flags.data_dir or default_up_directory(), flags.apiserver):
         return found
     raise ConfigError("--address auto: this machine has no default route; give its address")
 
 
 @contextmanager
-def _in_kubeconfig(name: str, directory: Path) -> Iterator[None]:
+def _temporary_context(name: str, directory: Path) -> Iterator[None]:
     """Keep the context `name` in the user's kubeconfig while the cluster runs; "" adds none."""
     if not name:
         yield
@@ -154,7 +161,7 @@ def _in_kubeconfig(name: str, directory: Path) -> Iterator[None]:
             log.warning("cannot remove the context again: %s", error)
 
 
-def _greet(machine: Machine) -> None:
+def _print_startup_hints(machine: MachineConfig) -> None:
     lines = [f"logs are in {machine.directory / 'logs'}"]
     if "master" in machine.roles:
         server = (

@@ -28,11 +28,11 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
-from wherry.cli.access import Access
+from wherry.cli.access import ClusterAccessFlags
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
-from wherry.explain.answer import plain
+from wherry.explain.answer import printable_line
 from wherry.process.flags import Argument, Flag, Group
 from wherry.process.text_table import format_columns
 
@@ -49,7 +49,7 @@ _LAG_S: Final = 5.0
 _POLL_S: Final = 0.2
 
 
-def _checked_name(_context: click.Context, parameter: click.Parameter, text: str) -> str:
+def _validate_name(_context: click.Context, parameter: click.Parameter, text: str) -> str:
     if parameter.name == "name" and (not _NAME.fullmatch(text) or text == "default"):
         raise click.BadParameter(
             "use up to 63 lower-case letters, digits, - and ., but not default"
@@ -61,7 +61,7 @@ def _checked_name(_context: click.Context, parameter: click.Parameter, text: str
     return text
 
 
-def _checked_server(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
+def _validate_server_url(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
     if text and not re.fullmatch(r"https://[^\s/]+\S*", text):
         raise click.BadParameter("expected https://HOST:PORT")
     return text
@@ -75,11 +75,11 @@ def command() -> None:
 @command.command("add")
 def add(
     *,
-    name: Annotated[str, Argument(callback=_checked_name)],
+    name: Annotated[str, Argument(callback=_validate_name)],
     namespace: Annotated[
         str,
         "The user's namespace. If it does not exist, it is created and fenced.",
-        Flag("--namespace", "-n", callback=_checked_name),
+        Flag("--namespace", "-n", callback=_validate_name),
     ],
     role: Annotated[
         Literal["view", "edit", "admin"], "The ClusterRole that the user gets in that namespace."
@@ -87,28 +87,28 @@ def add(
     server: Annotated[
         str,
         "The URL at which the user reaches the API.  [default: that of your kubeconfig]",
-        Flag(callback=_checked_server),
+        Flag(callback=_validate_server_url),
     ] = "",
-    access: Access,
+    access: ClusterAccessFlags,
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
 
     For a user who exists, it adds the namespace or changes the role, and prints the same token. A
     token that no longer works is replaced.
     """
-    config = access.load()
-    token = asyncio.run(_add(config, name, namespace, role))
+    config = access.load_config()
+    token = asyncio.run(_add_user(config, name, namespace, role))
     click.echo(_format_kubeconfig(config, server, name, namespace, token), nl=False)
     if not server and re.match(r"https://(127\.|localhost|\[::1\])", config.server):
-        _note(f"{config.server} works only on this machine; --server names another address")
+        _print_note(f"{config.server} works only on this machine; --server names another address")
 
 
 @command.command("list")
-def list_users(*, access: Access) -> None:
+def list_users(*, access: ClusterAccessFlags) -> None:
     """Show each user's namespaces and roles, also those from bindings that others made."""
-    rows = access.run(_rows)
+    rows = access.run_with_api(_user_table_rows)
     if not rows:
-        _note("There are no users: 'wherry user add' creates one")
+        _print_note("There are no users: 'wherry user add' creates one")
         return
     click.echo(
         "\n".join(format_columns([("USER", "NAMESPACE", "ROLE", "FENCED", "BINDING"), *rows]))
@@ -116,40 +116,44 @@ def list_users(*, access: Access) -> None:
 
 
 @command.command("remove")
-def remove(*, name: Annotated[str, Argument(callback=_checked_name)], access: Access) -> None:
+def remove(
+    *, name: Annotated[str, Argument(callback=_validate_name)], access: ClusterAccessFlags
+) -> None:
     """End the token of NAME on all masters, and name the access that the user may have kept.
 
     The user's namespaces and their pods stay.
     """
-    left = access.run(lambda api: _remove(api, name))
+    left = access.run_with_api(lambda api: _remove_user(api, name))
     click.echo(f"user {name} removed")
     if left:
         click.echo(f"{name} could have made or copied these. Delete what you do not recognise:")
         click.echo("\n".join(f"  {line}" for line in format_columns(left)))
 
 
-def _note(text: str) -> None:
+def _print_note(text: str) -> None:
     click.echo(text, err=True)
 
 
-async def _add(config: ClientConfig, name: str, namespace: str, role: str) -> str:
+async def _add_user(config: ClientConfig, name: str, namespace: str, role: str) -> str:
     """Create what is missing of the user, and return the token once the API server accepts it."""
     async with RestApi(config) as api:
-        await _create(api, kinds.NAMESPACE, {"metadata": {"name": fence.USERS}})
-        await _keep_namespace(api, namespace)
-        await _keep_account(api, name, namespace if role != "view" else "")
-        await _keep_binding(api, name, namespace, role)
+        await _create_if_missing(api, kinds.NAMESPACE, {"metadata": {"name": fence.USERS}})
+        await _ensure_namespace(api, namespace)
+        await _ensure_service_account(api, name, namespace if role != "view" else "")
+        await _ensure_role_binding(api, name, namespace, role)
         return await _wait_for_token(api, config, name, namespace)
 
 
 async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespace: str) -> str:
     """Return a token that the API server accepts; a restore may have left one of a retired key."""
-    await _until(lambda: _token(api, name), "the controller manager created no token")
+    await _poll_until_answer(
+        lambda: _ensure_token_secret(api, name), "the controller manager created no token"
+    )
     now = asyncio.get_running_loop().time
-    first, dead_at = await _get(api, kinds.SECRET, name, fence.USERS), now() + _LAG_S
+    first, dead_at = await _get_or_empty(api, kinds.SECRET, name, fence.USERS), now() + _LAG_S
 
     async def try_token() -> str:
-        if not (token := await _token(api, name)):
+        if not (token := await _ensure_token_secret(api, name)):
             return ""
         own = replace(config, credentials=StaticCredentials(token=token), headers=())
         try:
@@ -160,59 +164,65 @@ async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespa
         except UnauthorizedError:
             if now() > dead_at:
                 with suppress(ConflictError):  # it is replaced already
-                    await _delete(api, kinds.SECRET, first)
+                    await _delete_if_exists(api, kinds.SECRET, first)
             return ""
         return token
 
-    return await _until(try_token, "the API server does not accept the token")
+    return await _poll_until_answer(try_token, "the API server does not accept the token")
 
 
-async def _keep_namespace(api: RestApi, namespace: str) -> None:
+async def _ensure_namespace(api: RestApi, namespace: str) -> None:
     new = {"metadata": {"name": namespace, "labels": {fence.LABEL: "true"}}}
-    if await _create(api, kinds.NAMESPACE, new):
-        _note(f"namespace {namespace} created and fenced")
-    meta = (await _get(api, kinds.NAMESPACE, namespace)).get("metadata", {})
+    if await _create_if_missing(api, kinds.NAMESPACE, new):
+        _print_note(f"namespace {namespace} created and fenced")
+    meta = (await _get_or_empty(api, kinds.NAMESPACE, namespace)).get("metadata", {})
     if meta.get("deletionTimestamp"):
         raise ConfigError(f"namespace {namespace} is being deleted: try again when it is gone")
     if not fence.is_fenced(meta.get("labels", {})):
         label = f"kubectl label namespace {namespace} {fence.LABEL}=true"
-        _note(
+        _print_note(
             f"namespace {namespace} is not fenced, so its pods can take over a node. Run: {label}"
         )
         return
 
-    async def counted() -> str:
-        quota = await _get(api, kinds.RESOURCE_QUOTA, fence.LIMITS, namespace)
+    async def poll_quota_status() -> str:
+        quota = await _get_or_empty(api, kinds.RESOURCE_QUOTA, fence.LIMITS, namespace)
         return "counted" if "status" in quota and "used" in quota["status"] else ""
 
-    await _until(counted, f"the controller manager created no quota in namespace {namespace}")
+    await _poll_until_answer(
+        poll_quota_status, f"the controller manager created no quota in namespace {namespace}"
+    )
 
 
-async def _keep_account(api: RestApi, name: str, edited: str) -> None:
-    await _create(api, kinds.SERVICE_ACCOUNT, {"metadata": _metadata(name, name)}, fence.USERS)
-    account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
-    given = ",".join(sorted({*_edited(account), edited} - {""}))
+async def _ensure_service_account(api: RestApi, name: str, edited: str) -> None:
+    await _create_if_missing(
+        api, kinds.SERVICE_ACCOUNT, {"metadata": _user_object_metadata(name, name)}, fence.USERS
+    )
+    account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+    given = ",".join(sorted({*_granted_namespaces(account), edited} - {""}))
     meta = {"labels": {_USER: name}, "annotations": {_GIVEN: given}}
     await api.patch(kinds.SERVICE_ACCOUNT, name, orjson.dumps({"metadata": meta}), fence.USERS)
 
 
-async def _keep_binding(api: RestApi, name: str, namespace: str, role: str) -> None:
+async def _ensure_role_binding(api: RestApi, name: str, namespace: str, role: str) -> None:
     binding = {
-        "metadata": _metadata(f"wherry-user-{name}", name),
+        "metadata": _user_object_metadata(f"wherry-user-{name}", name),
         "roleRef": {"apiGroup": kinds.ROLE.group, "kind": "ClusterRole", "name": role},
         "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": fence.USERS}],
     }
-    actual = await _get(api, kinds.ROLE_BINDING, f"wherry-user-{name}", namespace)
+    actual = await _get_or_empty(api, kinds.ROLE_BINDING, f"wherry-user-{name}", namespace)
     if actual and any(actual.get(field) != binding[field] for field in ("roleRef", "subjects")):
-        await _delete(api, kinds.ROLE_BINDING, actual)  # a roleRef cannot be changed
-    await _create(api, kinds.ROLE_BINDING, binding, namespace)
+        await _delete_if_exists(api, kinds.ROLE_BINDING, actual)  # a roleRef cannot be changed
+    await _create_if_missing(api, kinds.ROLE_BINDING, binding, namespace)
 
 
-async def _token(api: RestApi, name: str) -> str:
+async def _ensure_token_secret(api: RestApi, name: str) -> str:
     """Create the user's Secret if it is missing; return its token, "" until it has one."""
-    meta = _metadata(name, name) | {"annotations": {"kubernetes.io/service-account.name": name}}
-    await _create(api, kinds.SECRET, {"metadata": meta, "type": _TOKEN}, fence.USERS)
-    secret = await _get(api, kinds.SECRET, name, fence.USERS)
+    meta = _user_object_metadata(name, name) | {
+        "annotations": {"kubernetes.io/service-account.name": name}
+    }
+    await _create_if_missing(api, kinds.SECRET, {"metadata": meta, "type": _TOKEN}, fence.USERS)
+    secret = await _get_or_empty(api, kinds.SECRET, name, fence.USERS)
     return base64.b64decode(secret.get("data", {}).get("token", "")).decode()
 
 
@@ -239,62 +249,75 @@ def _format_kubeconfig(
     return yaml.safe_dump(document, sort_keys=False)
 
 
-async def _rows(api: RestApi) -> list[tuple[str, ...]]:
-    accounts = await _list(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
-    bindings = await _bindings(api)
-    fenced = await _list(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
+async def _user_table_rows(api: RestApi) -> list[tuple[str, ...]]:
+    accounts = await _list_objects(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
+    bindings = await _list_all_bindings(api)
+    fenced = await _list_objects(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
     is_fenced = {each["metadata"]["name"] for each in fenced}
     rows: list[tuple[str, ...]] = []
     for name in (each["metadata"]["name"] for each in accounts):
-        own = [each for each in bindings if _names(each, name)]
+        own = [each for each in bindings if _binding_names_user(each, name)]
         for binding in own:
-            meta, role = binding["metadata"], plain(binding["roleRef"]["name"])
+            meta, role = binding["metadata"], printable_line(binding["roleRef"]["name"])
             namespace = meta.get("namespace", "(all)")
             fence_state = "yes" if namespace in is_fenced else "no"
-            rows.append((name, namespace, role, fence_state, plain(meta["name"])))
+            rows.append((name, namespace, role, fence_state, printable_line(meta["name"])))
         if not own:
             rows.append((name, "(none)", "", "", ""))
     return rows
 
 
-async def _remove(api: RestApi, name: str) -> list[tuple[str, str]]:
+async def _remove_user(api: RestApi, name: str) -> list[tuple[str, str]]:
     """Delete the user's objects; return each thing that may be left, with what it allows."""
-    account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
-    own = [each for each in await _bindings(api) if _names(each, name)]
+    account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+    own = [each for each in await _list_all_bindings(api) if _binding_names_user(each, name)]
     if not account and not own:
         raise ConfigError(f"there is no user {name}: 'wherry user list' shows the users")
-    await _delete(api, kinds.SECRET, await _get(api, kinds.SECRET, name, fence.USERS))
-    await _delete(api, kinds.SERVICE_ACCOUNT, account)
+    await _delete_if_exists(
+        api, kinds.SECRET, await _get_or_empty(api, kinds.SECRET, name, fence.USERS)
+    )
+    await _delete_if_exists(api, kinds.SERVICE_ACCOUNT, account)
     for binding in own:
         if (
             binding["metadata"]["name"] == f"wherry-user-{name}"
             and binding["kind"] == "RoleBinding"
         ):
-            await _delete(api, kinds.ROLE_BINDING, binding)
+            await _delete_if_exists(api, kinds.ROLE_BINDING, binding)
     writing = (each["metadata"] for each in own if each["roleRef"]["name"] != "view")
-    namespaces = {*_edited(account), *(meta.get("namespace", "") for meta in writing)} - {""}
-    left = list(_left_bindings(await _bindings(api), name, namespaces))
+    namespaces = {
+        *_granted_namespaces(account),
+        *(meta.get("namespace", "") for meta in writing),
+    } - {""}
+    left = list(_remaining_bindings(await _list_all_bindings(api), name, namespaces))
     for namespace in sorted(namespaces):
-        secrets = await _list(api, kinds.SECRET, namespace, fields=f"type={_TOKEN}")
-        accounts = await _list(api, kinds.SERVICE_ACCOUNT, namespace)
-        left += [(_shown(each), "a token that never expires") for each in secrets]
-        left += [(_shown(each), "its tokens last until it is deleted") for each in accounts]
+        secrets = await _list_objects(api, kinds.SECRET, namespace, fields=f"type={_TOKEN}")
+        accounts = await _list_objects(api, kinds.SERVICE_ACCOUNT, namespace)
+        left += [
+            (_kubectl_delete_arguments(each), "a token that never expires") for each in secrets
+        ]
+        left += [
+            (_kubectl_delete_arguments(each), "its tokens last until it is deleted")
+            for each in accounts
+        ]
     return left
 
 
-def _left_bindings(
+def _remaining_bindings(
     bindings: Sequence[Json], name: str, namespaces: set[str]
 ) -> Iterator[tuple[str, str]]:
     for binding in bindings:
-        meta, role = binding["metadata"], plain(binding["roleRef"]["name"])
-        if _names(binding, name):
-            yield _shown(binding), f"would give {role} to a new user {name}"
+        meta, role = binding["metadata"], printable_line(binding["roleRef"]["name"])
+        if _binding_names_user(binding, name):
+            yield _kubectl_delete_arguments(binding), f"would give {role} to a new user {name}"
         elif meta.get("namespace") in namespaces:
             subjects = (f"{each['kind']} {each['name']}" for each in binding.get("subjects", ()))
-            yield _shown(binding), f"gives {role} to {plain(', '.join(subjects)) or 'nobody'}"
+            yield (
+                _kubectl_delete_arguments(binding),
+                f"gives {role} to {printable_line(', '.join(subjects)) or 'nobody'}",
+            )
 
 
-def _names(binding: Json, name: str) -> bool:
+def _binding_names_user(binding: Json, name: str) -> bool:
     """Tell whether the user is a subject of a binding, as an account or by its user name."""
     return any(
         (each["kind"], each.get("namespace"), each["name"]) == ("ServiceAccount", fence.USERS, name)
@@ -303,34 +326,37 @@ def _names(binding: Json, name: str) -> bool:
     )
 
 
-def _shown(obj: Json) -> str:
+def _kubectl_delete_arguments(obj: Json) -> str:
     """Return an object as the arguments of `kubectl delete`."""
     meta = obj["metadata"]
     where = f" -n {meta['namespace']}" if "namespace" in meta else ""
-    return plain(f"{obj['kind'].lower()}/{meta['name']}{where}")
+    return printable_line(f"{obj['kind'].lower()}/{meta['name']}{where}")
 
 
-def _edited(account: Json) -> list[str]:
+def _granted_namespaces(account: Json) -> list[str]:
     text: str = account.get("metadata", {}).get("annotations", {}).get(_GIVEN, "")
     return text.split(",")
 
 
-def _metadata(name: str, user: str) -> Json:
+def _user_object_metadata(name: str, user: str) -> Json:
     return {"name": name, "labels": {_USER: user}}
 
 
-async def _bindings(api: RestApi) -> list[Json]:
-    return [*await _list(api, kinds.ROLE_BINDING), *await _list(api, kinds.CLUSTER_ROLE_BINDING)]
+async def _list_all_bindings(api: RestApi) -> list[Json]:
+    return [
+        *await _list_objects(api, kinds.ROLE_BINDING),
+        *await _list_objects(api, kinds.CLUSTER_ROLE_BINDING),
+    ]
 
 
-async def _list(
+async def _list_objects(
     api: RestApi, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
 ) -> list[Json]:
     found = await api.list(kind, namespace, labels=labels, fields=fields)
     return [{"kind": kind.kind, **orjson.loads(raw)} for raw in found.items]
 
 
-async def _get(api: RestApi, kind: Kind, name: str, namespace: str = "") -> Json:
+async def _get_or_empty(api: RestApi, kind: Kind, name: str, namespace: str = "") -> Json:
     """Return an object; {} if it does not exist."""
     try:
         found: Json = orjson.loads(await api.get(kind, name, namespace))
@@ -339,7 +365,7 @@ async def _get(api: RestApi, kind: Kind, name: str, namespace: str = "") -> Json
     return found
 
 
-async def _create(api: RestApi, kind: Kind, obj: Json, namespace: str = "") -> bool:
+async def _create_if_missing(api: RestApi, kind: Kind, obj: Json, namespace: str = "") -> bool:
     """Create an object; return False if one of its name exists."""
     body = {"apiVersion": kind.api_version, "kind": kind.kind, **obj}
     try:
@@ -349,13 +375,13 @@ async def _create(api: RestApi, kind: Kind, obj: Json, namespace: str = "") -> b
     return True
 
 
-async def _delete(api: RestApi, kind: Kind, obj: Json) -> None:
+async def _delete_if_exists(api: RestApi, kind: Kind, obj: Json) -> None:
     if meta := obj.get("metadata"):
         with suppress(NotFoundError):
             await api.delete(kind, meta["name"], meta["namespace"], uid=meta["uid"])
 
 
-async def _until(ask: Callable[[], Awaitable[str]], failure: str) -> str:
+async def _poll_until_answer(ask: Callable[[], Awaitable[str]], failure: str) -> str:
     try:
         async with asyncio.timeout(_WAIT_S):
             while not (answer := await ask()):  # noqa: ASYNC110  # it asks a server

@@ -31,20 +31,20 @@ from wherry.api.errors import (
 from wherry.api.selectors import parse_labels
 from wherry.api.times import format_time
 from wherry.cli.about import help as help_text
-from wherry.cli.access import Access, Namespace
-from wherry.cli.plugin.terminal import for_terminal
+from wherry.cli.access import ClusterAccessFlags, Namespace
+from wherry.cli.plugin.terminal import format_for_terminal
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig, Overrides
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import to_json
-from wherry.explain.ask import ask, parse_object, parse_objects
-from wherry.explain.cluster.control_plane import store_failure
+from wherry.explain.ask import explain_with_evidence, parse_object, parse_objects
+from wherry.explain.cluster.control_plane import describe_store_failure
 from wherry.explain.past_reader import reader_at
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import TIMEOUT_S, RestReader
 from wherry.explain.text import format_text
-from wherry.http.forward_proxy import from_environment
-from wherry.process.flags import FILE, Argument, Command, Flag, Output, duration_s
+from wherry.http.forward_proxy import proxy_from_environment
+from wherry.process.flags import FILE, Argument, Command, Flag, Output, parse_duration_flag
 
 _EXIT_CODES: Final = {BROKEN: 3, WAITING: 4}
 """The exit codes for `--exit-code`; 1 and 2 are taken by errors and wrong usage."""
@@ -53,7 +53,7 @@ _PLUGIN: Final = "kubectl why"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Kubectl:
+class _KubectlFlags:
     """kubectl's flags that override the kubeconfig."""
 
     cluster: Annotated[str, "As in kubectl: a cluster of the kubeconfig."] = ""
@@ -71,21 +71,21 @@ class _Kubectl:
     request_timeout: Annotated[str, "How long one request may take.  [default: 1m]"] = ""
 
     def overrides(self) -> Overrides:
-        def absolute(path: Path | None) -> str:
+        def absolute_path(path: Path | None) -> str:
             return str(path.absolute()) if path else ""
 
         return Overrides(
             context={"cluster": self.cluster, "user": self.user},
             cluster={
                 "server": self.server,
-                "certificate-authority": absolute(self.certificate_authority),
+                "certificate-authority": absolute_path(self.certificate_authority),
                 "tls-server-name": self.tls_server_name,
                 "insecure-skip-tls-verify": self.insecure_skip_tls_verify,
             },
             user={
                 "token": self.token,
-                "client-certificate": absolute(self.client_certificate),
-                "client-key": absolute(self.client_key),
+                "client-certificate": absolute_path(self.client_certificate),
+                "client-key": absolute_path(self.client_key),
                 "as": self.as_user,
                 "as-groups": list(self.as_group),
                 "as-uid": self.as_uid,
@@ -95,11 +95,11 @@ class _Kubectl:
     @property
     def timeout_s(self) -> float:
         text = self.request_timeout or "0"
-        return duration_s(f"{text}s" if text.isdecimal() else text) or TIMEOUT_S
+        return parse_duration_flag(f"{text}s" if text.isdecimal() else text) or TIMEOUT_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Flags:
+class _WhyFlags:
     namespace: Namespace = ""
     all_namespaces: Annotated[
         bool, "List what is wrong in every namespace.", Flag("-A", "--all-namespaces")
@@ -145,16 +145,16 @@ class _Flags:
         bool, "Also show every node, pod, score, event, rule and remedy.", Flag("-v", "--verbose")
     ] = False
     output: Output = "text"
-    access: Access
-    kubectl: _Kubectl
+    access: ClusterAccessFlags
+    kubectl: _KubectlFlags
 
-    def load(self, *, as_plugin: bool) -> ClientConfig:
+    def load_config(self, *, as_plugin: bool) -> ClientConfig:
         """Load the kubeconfig; as kubectl's plugin, also with the proxy of the environment."""
-        config = self.access.load(self.kubectl.overrides())
-        proxy = from_environment(config.server, os.environ) if as_plugin else ""
+        config = self.access.load_config(self.kubectl.overrides())
+        proxy = proxy_from_environment(config.server, os.environ) if as_plugin else ""
         return replace(config, proxy=config.proxy or proxy)
 
-    def for_commands(self) -> list[str]:
+    def connection_arguments(self) -> list[str]:
         """Return the flags that lead a printed command to the same cluster; never the token."""
         given = self.kubectl.overrides()
         values = {"kubeconfig": self.access.kubeconfig, "context": self.access.context}
@@ -166,7 +166,7 @@ class _Flags:
 @click.version_option(package_name="wherry", message="%(prog)s %(version)s")
 @click.command("why", cls=Command)
 def command(
-    flags: _Flags, words: Annotated[tuple[str, ...], Argument(metavar="[TYPE[/NAME]]...")] = ()
+    flags: _WhyFlags, words: Annotated[tuple[str, ...], Argument(metavar="[TYPE[/NAME]]...")] = ()
 ) -> None:
     """Explain the state of an object, what would help, and which component acts next.
 
@@ -174,13 +174,13 @@ def command(
     no argument, list what is wrong. With `--from pod/A --to svc/B:80`, follow a connection. It works on
     Wherry and on Kubernetes, also as `kubectl why`, and changes nothing.
     """
-    _check(flags, words)
-    config = flags.load(as_plugin=click.get_current_context().info_name == _PLUGIN)
+    _validate_arguments(flags, words)
+    config = flags.load_config(as_plugin=click.get_current_context().info_name == _PLUGIN)
     namespace = flags.namespace or config.namespace
     with closing(reader_at(config, SystemClock(), flags.at, flags.kubectl.timeout_s)) as server:
-        with _progress(server), warnings.catch_warnings():
+        with _show_request_progress(server), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # those of libraries, about other people's certificates
-            text, document = _answer(words, flags, namespace, server)
+            text, document = _explain(words, flags, namespace, server)
         if flags.at is not None:
             from wherry.explain.changes import format_moment
 
@@ -189,7 +189,9 @@ def command(
     if flags.output == "json":
         text = json.dumps(document, indent=2) + "\n"
     elif sys.stdout.isatty():
-        text = for_terminal(text, shutil.get_terminal_size().columns, color=_has_color())
+        text = format_for_terminal(
+            text, shutil.get_terminal_size().columns, color=_is_color_enabled()
+        )
     click.echo(text, nl=False)
     if flags.exit_code:
         answers = next(
@@ -201,7 +203,7 @@ def command(
 
 def kubectl_plugin() -> None:
     """Run `kubectl-why`, which kubectl calls for `kubectl why`."""
-    help_text.use_for(command)
+    help_text.install_help_context(command)
     try:
         command.main(prog_name=_PLUGIN, help_option_names=["-h", "--help"])
     except WherryError as error:
@@ -209,7 +211,7 @@ def kubectl_plugin() -> None:
         sys.exit(2)
 
 
-def _check(flags: _Flags, words: tuple[str, ...]) -> None:
+def _validate_arguments(flags: _WhyFlags, words: tuple[str, ...]) -> None:
     if bool(flags.source) != bool(flags.target):
         raise ConfigError("--from and --to must be given together")
     types, named = parse_objects(words)
@@ -226,12 +228,12 @@ def _check(flags: _Flags, words: tuple[str, ...]) -> None:
         raise ConfigError("--connect needs --from and --to, and cannot try the past (--at)")
 
 
-def _has_color() -> bool:
+def _is_color_enabled() -> bool:
     return not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
 @contextmanager
-def _progress(server: RestReader) -> Iterator[None]:
+def _show_request_progress(server: RestReader) -> Iterator[None]:
     """Count the requests on a terminal's last line, once the answer has taken a second."""
     if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
         yield
@@ -239,14 +241,14 @@ def _progress(server: RestReader) -> Iterator[None]:
     clock = SystemClock()
     began_s, requests, is_shown = clock.now(), count(1), False
 
-    def show() -> None:
+    def update_counter() -> None:
         nonlocal is_shown
         done = next(requests)
         if clock.now() - began_s > _QUIET_S:
             is_shown = True
             click.echo(f"\rReading the cluster: {done} requests", nl=False, err=True)
 
-    server.on_response = show
+    server.on_response = update_counter
     try:
         yield
     finally:
@@ -254,30 +256,34 @@ def _progress(server: RestReader) -> Iterator[None]:
             click.echo("\r\x1b[K", nl=False, err=True)
 
 
-def _answer(
-    words: tuple[str, ...], flags: _Flags, namespace: str, server: RestReader
+def _explain(
+    words: tuple[str, ...], flags: _WhyFlags, namespace: str, server: RestReader
 ) -> tuple[str, Json]:
     types, named = parse_objects(words)
     try:
         if flags.source:
-            return _connection(flags, namespace, server)
+            return _explain_connection(flags, namespace, server)
         if named:
-            return _objects(named, flags, namespace, server)
-        return _everything(types, flags, namespace, server)
+            return _explain_objects(named, flags, namespace, server)
+        return _explain_everything(types, flags, namespace, server)
     except (UnavailableError, InternalError, ServiceUnavailableError, TimeoutStatusError) as error:
-        if flags.at is None and (cause := store_failure(server)):
+        if flags.at is None and (cause := describe_store_failure(server)):
             raise UnavailableError(f"{cause} The request failed with: {error}") from error
         raise
 
 
-def _objects(
-    named: Sequence[tuple[str, str]], flags: _Flags, namespace: str, server: RestReader
+def _explain_objects(
+    named: Sequence[tuple[str, str]], flags: _WhyFlags, namespace: str, server: RestReader
 ) -> tuple[str, Json]:
     reader = CachedReader(server, thorough=flags.verbose or flags.output == "json")
-    answers, same = [], flags.for_commands()
+    answers, same = [], flags.connection_arguments()
     for word, name in dict.fromkeys(named):
         try:
-            answers.append(ask(find_kind(word, server.served()), name, namespace, reader))
+            answers.append(
+                explain_with_evidence(
+                    find_kind(word, server.served_kinds()), name, namespace, reader
+                )
+            )
         except NotFoundError as error:
             if flags.at is None:
                 raise
@@ -288,39 +294,44 @@ def _objects(
     return text, items[0] if len(named) == 1 else {"items": items}
 
 
-def _everything(
-    types: Sequence[str], flags: _Flags, namespace: str, server: RestReader
+def _explain_everything(
+    types: Sequence[str], flags: _WhyFlags, namespace: str, server: RestReader
 ) -> tuple[str, Json]:
-    from wherry.explain.survey import Selection, format_survey, survey, survey_json
+    from wherry.explain.survey import SurveyFilter, format_survey, run_survey, survey_json
 
     namespace, only = "" if flags.all_namespaces else namespace, None
     if types or flags.selector:
-        kinds = () if types == ["all"] else [find_kind(each, server.served()) for each in types]
-        only = Selection(tuple(dict.fromkeys(kinds)), parse_labels(flags.selector).matches)
-    found, same = survey(CachedReader(server), namespace, only=only), flags.for_commands()
+        kinds = (
+            () if types == ["all"] else [find_kind(each, server.served_kinds()) for each in types]
+        )
+        only = SurveyFilter(tuple(dict.fromkeys(kinds)), parse_labels(flags.selector).matches)
+    found, same = (
+        run_survey(CachedReader(server), namespace, only=only),
+        flags.connection_arguments(),
+    )
     text = format_survey(found, namespace, verbose=flags.verbose, flags=same)
     return text, survey_json(found, same)
 
 
-def _connection(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
-    from wherry.explain.packet.path import Request, follow
+def _explain_connection(flags: _WhyFlags, namespace: str, server: RestReader) -> tuple[str, Json]:
+    from wherry.explain.packet.path import TracedRequest, trace_connection
     from wherry.explain.packet.text import format_path, parse_target, path_json
 
     word, name = parse_object((flags.source,))
-    source = Ref(find_kind(word, server.served()), name, namespace)
+    source = Ref(find_kind(word, server.served_kinds()), name, namespace)
     word, name, port = parse_target(flags.target)
     if flags.to_namespace and not word:
         raise ConfigError(
             "--to-namespace is for svc/NAME and pod/NAME; a host name is NAME.NAMESPACE"
         )
     target = (
-        Ref(find_kind(word, server.served()), name, flags.to_namespace or namespace)
+        Ref(find_kind(word, server.served_kinds()), name, flags.to_namespace or namespace)
         if word
         else name
     )
-    headers = tuple(map(_header, flags.header))
-    request = Request((flags.method or "GET").upper(), flags.path or "/", headers)
-    path = follow(
+    headers = tuple(map(_parse_header_flag, flags.header))
+    request = TracedRequest((flags.method or "GET").upper(), flags.path or "/", headers)
+    path = trace_connection(
         CachedReader(server),
         source,
         target,
@@ -329,11 +340,11 @@ def _connection(flags: _Flags, namespace: str, server: RestReader) -> tuple[str,
         request,
         connect=flags.connect,
     )
-    same = flags.for_commands()
+    same = flags.connection_arguments()
     return format_path(path, verbose=flags.verbose, flags=same), path_json(path, same)
 
 
-def _header(text: str) -> tuple[str, str]:
+def _parse_header_flag(text: str) -> tuple[str, str]:
     name, colon, value = text.partition(":")
     if not colon or not name.strip():
         raise ConfigError(f"cannot read --header {text!r}: expected NAME:VALUE")

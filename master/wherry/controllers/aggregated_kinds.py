@@ -32,7 +32,7 @@ class AggregatedKind(View, frozen=True):
     kind: Kind
     verbs: frozenset[str]
 
-    def served(self) -> Kind | None:
+    def usable_kind(self) -> Kind | None:
         """Return the kind if it supports list, watch and delete, otherwise None.
 
         Only such kinds are cached, because the garbage collector needs these three verbs.
@@ -40,7 +40,7 @@ class AggregatedKind(View, frozen=True):
         return self.kind if self.verbs >= {"delete", "list", "watch"} else None
 
 
-def discovered(
+def kinds_served_by(
     apis: Sequence[AggregatedApi], before: Iterable[AggregatedKind] = ()
 ) -> dict[str, AggregatedKind]:
     """Return the kinds that `apis` serve, keyed by `group/Kind`.
@@ -54,9 +54,9 @@ def discovered(
             name = group_kind(kind.api_version, kind.kind)
             meta = ObjectMeta(name=name, resource_version=f"{api.version} {each}")
             new = AggregatedKind(meta, kind, frozenset(each.verbs))
-            if name not in found or (new.served() and not found[name].served()):
+            if name not in found or (new.usable_kind() and not found[name].usable_kind()):
                 found[name] = new
-    away = unavailable(apis)
+    away = unavailable_group_versions(apis)
     kept = {
         old.metadata.name: replace(old, metadata=ObjectMeta(name=old.metadata.name))
         for old in before
@@ -65,18 +65,20 @@ def discovered(
     return kept | found
 
 
-def unavailable(apis: Sequence[AggregatedApi]) -> list[str]:
+def unavailable_group_versions(apis: Sequence[AggregatedApi]) -> list[str]:
     """Return `GROUP/VERSION` of the APIs whose discovery fails."""
     return sorted(f"{api.group}/{api.version}" for api in apis if api.resources is None)
 
 
-def aggregated_kind(caches: Caches, name: str) -> Kind | None:
+def find_aggregated_kind(caches: Caches, name: str) -> Kind | None:
     """Return the aggregated kind `name` (`group/Kind`); None if it is unknown or unreadable."""
     found: AggregatedKind | None = caches[AGGREGATED_KIND].get(name)
-    return found.kind if found is not None and (found.served() or "get" in found.verbs) else None
+    return (
+        found.kind if found is not None and (found.usable_kind() or "get" in found.verbs) else None
+    )
 
 
-async def live_aggregated_apis(env: Environment) -> list[AggregatedApi]:
+async def fetch_aggregated_apis(env: Environment) -> list[AggregatedApi]:
     """Fetch the aggregated APIs from the API server; return [] if it is too old to list them."""
     try:
         return msgspec.convert(await env.fetch_objects(AGGREGATED_API, ""), list[AggregatedApi])

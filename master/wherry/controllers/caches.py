@@ -21,15 +21,15 @@ from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind
 from wherry.controllers.custom_kinds import (
     EVERY_CUSTOM_KIND,
     GROUP_KIND,
+    CrdView,
     CustomObject,
-    Definition,
-    Unserved,
+    UnservedObject,
     group_kind_index,
 )
-from wherry.controllers.discovery import Discovery
+from wherry.controllers.discovery import AggregatedKindInformer
 from wherry.controllers.views import VIEWS
 
-_Defining = Definition | AggregatedKind
+_Defining = CrdView | AggregatedKind
 _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
 during an upgrade an API server may have no CustomResourceDefinitions yet."""
@@ -58,12 +58,14 @@ class SharedInformers(InformerSet):
         and stops an informer for each kind that they define.
         """
         if kind == AGGREGATED_KIND and kind not in self:
-            self._informers[kind] = Discovery(self._api, self.want(API_SERVICE), self._rng)
-            self._informers[kind].add_listener(self._follow_definition)
+            self._informers[kind] = AggregatedKindInformer(
+                self._api, self.want(API_SERVICE), self._rng
+            )
+            self._informers[kind].add_listener(self._on_definition_change)
         if kind == CUSTOM_RESOURCE_DEFINITION and kind not in self:
             definitions = super().want(kind)
             definitions.add_index(GROUP_KIND, group_kind_index)
-            definitions.add_listener(self._follow_definition)
+            definitions.add_listener(self._on_definition_change)
         return super().want(kind)
 
     def listen(self, kind: Kind, listener: Listener[Any]) -> None:
@@ -74,25 +76,30 @@ class SharedInformers(InformerSet):
         else:
             super().listen(kind, listener)
 
-    def _follow_definition(self, old: _Defining | None, new: _Defining | None) -> None:
+    def _on_definition_change(self, old: _Defining | None, new: _Defining | None) -> None:
         """Start, replace or stop the informer of a custom or aggregated kind."""
-        before, after = (None if each is None else each.served() for each in (old, new))
+        before, after = (None if each is None else each.usable_kind() for each in (old, new))
         if before == after or not self._custom_listeners:
             return
         if after is not None:
             if draining := self._draining.pop(after.qualified, None):
                 draining[1].cancel()
-                self._forget(draining[0])
+                self._drop_kind(draining[0])
             informer = Informer(self._api, after, CustomObject, rng=self._rng)
             if before is not None:
-                informer.items = self._stop(before)  # its first list reports the differences
-            informer.add_listener(self._custom_changed)
+                informer.items = self._stop_informer(
+                    before
+                )  # its first list reports the differences
+            informer.add_listener(self._notify_custom_listeners)
             self._informers[after] = informer
-            self._custom[after] = self._start(informer)
+            self._custom[after] = self._start_informer(informer)
         elif before is not None:
-            self._draining[before.qualified] = before, self._tasks.create_task(self._drain(before))
+            self._draining[before.qualified] = (
+                before,
+                self._tasks.create_task(self._drain_informer(before)),
+            )
 
-    async def _drain(self, kind: Kind) -> None:
+    async def _drain_informer(self, kind: Kind) -> None:
         """Let the informer of a kind that is no longer served report the last deletions.
 
         Objects are deleted before their definition, but their events may come second. Only such an
@@ -104,23 +111,23 @@ class SharedInformers(InformerSet):
                 while self._informers[kind].items:  # noqa: ASYNC110  # an informer has no such event
                     await asyncio.sleep(0.25)
         del self._draining[kind.qualified]
-        self._forget(kind)
+        self._drop_kind(kind)
 
-    def _stop(self, kind: Kind) -> dict[str, CustomObject]:
+    def _stop_informer(self, kind: Kind) -> dict[str, CustomObject]:
         """Stop the informer of the custom `kind`, and return its cached objects by key."""
         self._custom.pop(kind).cancel()
         return self._informers.pop(kind).items
 
-    def _forget(self, kind: Kind) -> None:
-        for obj in self._stop(kind).values():
-            self._custom_changed(Unserved(**asdict(obj)), None)
+    def _drop_kind(self, kind: Kind) -> None:
+        for obj in self._stop_informer(kind).values():
+            self._notify_custom_listeners(UnservedObject(**asdict(obj)), None)
 
-    def _custom_changed(self, old: CustomObject | None, new: CustomObject | None) -> None:
+    def _notify_custom_listeners(self, old: CustomObject | None, new: CustomObject | None) -> None:
         for listener in self._custom_listeners:
             listener(old, new)
 
     @property
-    def _required(self) -> list[Informer[Any]]:
+    def _required_informers(self) -> list[Informer[Any]]:
         optional = {*_YOUNG_KINDS, AGGREGATED_KIND, *self._custom}
         return [informer for kind, informer in self._informers.items() if kind not in optional]
 

@@ -14,7 +14,7 @@ from wherry.controllers.accounts.serviceaccount import RootCAPublisher, ServiceA
 from wherry.controllers.accounts.serviceaccount_token import ServiceAccountTokenController
 from wherry.controllers.accounts.token_cleaner import TokenCleaner
 from wherry.controllers.autoscaler.controller import HorizontalPodAutoscalerController
-from wherry.controllers.certificates.on_demand import OnDemand
+from wherry.controllers.certificates.on_demand import LazyCsrController
 from wherry.controllers.certificates.pod_cleaner import PodCertificateCleaner
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.daemon_set.controller import DaemonSetController
@@ -44,7 +44,7 @@ from wherry.controllers.replication import ReplicaSetController, ReplicationCont
 from wherry.controllers.service_cidr import ServiceCIDRController
 from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.volume import hold, protection
-from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumes
+from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumesController
 from wherry.controllers.volume.binder import ClaimBinder
 from wherry.controllers.volume.ephemeral import EphemeralVolumeController
 from wherry.controllers.volume.expansion import ExpansionController
@@ -57,7 +57,7 @@ Make = Callable[[Config, Clock], Sequence[Controller]]
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ControllerEntry:
     """A controller that `--controllers` can name, with its factory and its settings.
 
     Attributes:
@@ -83,7 +83,7 @@ class Row:
         return self.name if self.account is None else self.account
 
 
-def _node_lifecycle(config: Config, clock: Clock) -> Sequence[Controller]:
+def _build_node_lifecycle(config: Config, clock: Clock) -> Sequence[Controller]:
     return (
         NodeLifecycleController(
             monotonic=clock.monotonic,
@@ -94,42 +94,46 @@ def _node_lifecycle(config: Config, clock: Clock) -> Sequence[Controller]:
     )
 
 
-def _root_ca(config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_root_ca_publisher(config: Config, _clock: Clock) -> Sequence[Controller]:
     return (RootCAPublisher(config.root_ca),) if config.root_ca else ()
 
 
-def _tokens(config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_token_controller(config: Config, _clock: Clock) -> Sequence[Controller]:
     key = config.token_key
     return (ServiceAccountTokenController(key, config.root_ca),) if key else ()
 
 
-def _approving(config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_csr_approver(config: Config, _clock: Clock) -> Sequence[Controller]:
     if config.signing_ca is None:
         return ()
     return (
-        OnDemand("wherry.controllers.certificates.approving", lambda m: m.CSRApprovingController()),
+        LazyCsrController(
+            "wherry.controllers.certificates.approving", lambda m: m.CSRApprovingController()
+        ),
     )
 
 
-def _signing(config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_csr_signer(config: Config, _clock: Clock) -> Sequence[Controller]:
     if config.signing_ca is None:
         return ()
     authority, most_s = config.signing_ca, config.signing_s
     return (
-        OnDemand(
+        LazyCsrController(
             "wherry.controllers.certificates.signing",
             lambda m: m.CSRSigningController(authority, most_s=most_s),
         ),
     )
 
 
-def _cleaning(_config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_csr_cleaner(_config: Config, _clock: Clock) -> Sequence[Controller]:
     return (
-        OnDemand("wherry.controllers.certificates.cleaner", lambda m: m.CSRCleanerController()),
+        LazyCsrController(
+            "wherry.controllers.certificates.cleaner", lambda m: m.CSRCleanerController()
+        ),
     )
 
 
-def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:
+def _build_csi_controllers(config: Config, _clock: Clock) -> Sequence[Controller]:
     if not config.csi_drivers:
         return ()
     from wherry.controllers.volume.provisioning.attacher import (
@@ -139,114 +143,128 @@ def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:
     return [each for driver in config.csi_drivers.items() for each in csi_controllers(*driver)]
 
 
-def _plain(*kinds: Callable[[], Controller]) -> Make:
+def _factory_without_config(*kinds: Callable[[], Controller]) -> Make:
     """Return the factory of controllers that need no configuration."""
     return lambda _config, _clock: tuple(kind() for kind in kinds)
 
 
 CONTROLLERS: Final = (
-    Row(
+    ControllerEntry(
         "certificatesigningrequest-approving-controller",
-        _approving,
+        _build_csr_approver,
         "csrapproving",
         account="certificate-controller",
     ),
-    Row(
+    ControllerEntry(
         "certificatesigningrequest-cleaner-controller",
-        _cleaning,
+        _build_csr_cleaner,
         "csrcleaner",
         account="certificate-controller",
     ),
-    Row(
+    ControllerEntry(
         "certificatesigningrequest-signing-controller",
-        _signing,
+        _build_csr_signer,
         "csrsigning",
         account="certificate-controller",
     ),
-    Row(
+    ControllerEntry(
         "clusterrole-aggregation-controller",
-        _plain(ClusterRoleAggregationController),
+        _factory_without_config(ClusterRoleAggregationController),
         "clusterrole-aggregation",
     ),
-    Row("cronjob-controller", _plain(CronJobController), "cronjob"),
-    Row("csi-controller", _csi, source="csi-controller"),
-    Row(
+    ControllerEntry("cronjob-controller", _factory_without_config(CronJobController), "cronjob"),
+    ControllerEntry("csi-controller", _build_csi_controllers, source="csi-controller"),
+    ControllerEntry(
         "daemonset-controller",
-        _plain(DaemonSetController),
+        _factory_without_config(DaemonSetController),
         "daemonset",
         account="daemon-set-controller",
     ),
-    Row("deployment-controller", _plain(DeploymentController), "deployment"),
-    Row("device-taint-eviction-controller", _plain(DeviceTaintEvictionController)),
-    Row(
+    ControllerEntry(
+        "deployment-controller", _factory_without_config(DeploymentController), "deployment"
+    ),
+    ControllerEntry(
+        "device-taint-eviction-controller", _factory_without_config(DeviceTaintEvictionController)
+    ),
+    ControllerEntry(
         "disruption-controller",
-        _plain(DisruptionController, StaleDisruptionController),
+        _factory_without_config(DisruptionController, StaleDisruptionController),
         "disruption",
     ),
-    Row(
+    ControllerEntry(
         "endpoints-controller",
-        _plain(EndpointsController),
+        _factory_without_config(EndpointsController),
         "endpoint",
         account="endpoint-controller",
     ),
-    Row("endpointslice-controller", _plain(EndpointSliceController), "endpointslice"),
-    Row(
+    ControllerEntry(
+        "endpointslice-controller",
+        _factory_without_config(EndpointSliceController),
+        "endpointslice",
+    ),
+    ControllerEntry(
         "endpointslice-mirroring-controller",
-        _plain(EndpointSliceMirroringController),
+        _factory_without_config(EndpointSliceMirroringController),
         "endpointslicemirroring",
         account="endpointslicemirroring-controller",
     ),
-    Row(
+    ControllerEntry(
         "ephemeral-volume-controller",
-        _plain(EphemeralVolumeController),
+        _factory_without_config(EphemeralVolumeController),
         "ephemeral-volume",
         source="ephemeral_volume",
     ),
-    Row(
+    ControllerEntry(
         "garbage-collector-controller",
-        _plain(GarbageCollector),
+        _factory_without_config(GarbageCollector),
         "garbagecollector",
         account="generic-garbage-collector",
         workers=20,
     ),
-    Row(
+    ControllerEntry(
         "horizontal-pod-autoscaler-controller",
         lambda config, _: (HorizontalPodAutoscalerController(config.autoscaler),),
         "horizontalpodautoscaling",
         account="horizontal-pod-autoscaler",
         source="horizontal-pod-autoscaler",
     ),
-    Row("job-controller", _plain(JobController, JobOrphanController), "job"),
-    Row(
+    ControllerEntry(
+        "job-controller", _factory_without_config(JobController, JobOrphanController), "job"
+    ),
+    ControllerEntry(
         "local-path-provisioner",
         lambda *_: local_path_controllers(),
         workers=2,
         source="local-path-provisioner",
     ),
-    Row("namespace-controller", _plain(NamespaceController), "namespace"),
-    Row("namespace-fence-controller", _plain(FenceController), workers=1),
-    Row(
+    ControllerEntry(
+        "namespace-controller", _factory_without_config(NamespaceController), "namespace"
+    ),
+    ControllerEntry(
+        "namespace-fence-controller", _factory_without_config(FenceController), workers=1
+    ),
+    ControllerEntry(
         "node-ipam-controller",
         lambda config, _: (NodeIpamController(config.pod_ranges),) if config.pod_ranges else (),
         "nodeipam",
         account="node-controller",
         workers=1,
     ),
-    Row(
+    ControllerEntry(
         "node-lifecycle-controller",
-        _node_lifecycle,
+        _build_node_lifecycle,
         "nodelifecycle",
         account="node-controller",
         workers=8,
     ),
-    Row(
+    ControllerEntry(
         "persistentvolume-attach-detach-controller",
-        _plain(AttachDetachController, AttachedVolumes),
+        _factory_without_config(AttachDetachController, AttachedVolumesController),
         "attachdetach",
         source="attachdetach-controller",
         account="attachdetach-controller",
     ),
-    Row(
+    ControllerEntry(
         "persistentvolume-binder-controller",
         lambda config, _: (ClaimBinder(), VolumeReclaimer(config.recycler_image)),
         "persistentvolume-binder",
@@ -254,65 +272,71 @@ CONTROLLERS: Final = (
         source="persistentvolume-controller",
         account="persistent-volume-binder",
     ),
-    Row(
+    ControllerEntry(
         "persistentvolume-expander-controller",
-        _plain(ExpansionController),
+        _factory_without_config(ExpansionController),
         "persistentvolume-expander",
         workers=1,
         source="volume_expand",
         account="expand-controller",
     ),
-    Row(
+    ControllerEntry(
         "persistentvolume-protection-controller",
-        _plain(protection.VolumeProtection),
+        _factory_without_config(protection.VolumeProtection),
         "pv-protection",
         account="pv-protection-controller",
     ),
-    Row(
+    ControllerEntry(
         "persistentvolumeclaim-protection-controller",
-        _plain(protection.ClaimProtection),
+        _factory_without_config(protection.ClaimProtection),
         "pvc-protection",
         account="pvc-protection-controller",
     ),
-    Row(
+    ControllerEntry(
         "pod-garbage-collector-controller",
         lambda config, _: (PodGC(terminated_threshold=config.terminated_pod_threshold),),
         "podgc",
         account="pod-garbage-collector",
     ),
-    Row(
+    ControllerEntry(
         "podcertificaterequest-cleaner-controller",
-        _plain(PodCertificateCleaner),
+        _factory_without_config(PodCertificateCleaner),
         account="certificate-controller",
     ),
-    Row("replicaset-controller", _plain(ReplicaSetController), "replicaset"),
-    Row(
+    ControllerEntry(
+        "replicaset-controller", _factory_without_config(ReplicaSetController), "replicaset"
+    ),
+    ControllerEntry(
         "replicationcontroller-controller",
-        _plain(ReplicationControllerController),
+        _factory_without_config(ReplicationControllerController),
         "replicationcontroller",
         account="replication-controller",
     ),
-    Row(
+    ControllerEntry(
         "resourceclaim-controller",
-        _plain(PodClaimsController, DeallocationController),
+        _factory_without_config(PodClaimsController, DeallocationController),
         "resource-claim-controller",
         source="resource_claim",
         account="resource-claim-controller",
     ),
-    Row("resourcequota-controller", _plain(ResourceQuotaController), "resourcequota"),
-    Row(
+    ControllerEntry(
+        "resourcequota-controller",
+        _factory_without_config(ResourceQuotaController),
+        "resourcequota",
+    ),
+    ControllerEntry(
         "root-ca-certificate-publisher-controller",
-        _root_ca,
+        _build_root_ca_publisher,
         "root-ca-cert-publisher",
         account="root-ca-cert-publisher",
     ),
-    Row(
+    ControllerEntry(
         "service-cidr-controller",
-        _plain(ServiceCIDRController),
+        _factory_without_config(ServiceCIDRController),
         account="service-cidrs-controller",
         workers=1,
     ),
-    Row(
+    ControllerEntry(
         "service-lb-controller",
         lambda config, _: (
             LoadBalancerController(config.reserved_ports, config.reserved_addresses),
@@ -322,32 +346,59 @@ CONTROLLERS: Final = (
         source="service-controller",
         workers=1,
     ),
-    Row(
+    ControllerEntry(
         "serviceaccount-controller",
-        _plain(ServiceAccountController),
+        _factory_without_config(ServiceAccountController),
         "serviceaccount",
         account="service-account-controller",
     ),
-    Row("serviceaccount-token-controller", _tokens, "serviceaccount-token", account=""),
-    Row("statefulset-controller", _plain(StatefulSetController), "statefulset"),
-    Row("taint-eviction-controller", _plain(TaintEvictionController), account="node-controller"),
-    Row("token-cleaner-controller", _plain(TokenCleaner), "tokencleaner", account="token-cleaner"),
-    Row("ttl-after-finished-controller", _plain(TTLAfterFinishedController), "ttl-after-finished"),
-    Row("validatingadmissionpolicy-status-controller", _plain(PolicyStatusController), workers=1),
-    Row(
-        "volume-hold-controller",
-        lambda _, clock: (hold.HoldExpiry(clock.monotonic), hold.SwitchCompletion()),
+    ControllerEntry(
+        "serviceaccount-token-controller",
+        _build_token_controller,
+        "serviceaccount-token",
+        account="",
+    ),
+    ControllerEntry(
+        "statefulset-controller", _factory_without_config(StatefulSetController), "statefulset"
+    ),
+    ControllerEntry(
+        "taint-eviction-controller",
+        _factory_without_config(TaintEvictionController),
+        account="node-controller",
+    ),
+    ControllerEntry(
+        "token-cleaner-controller",
+        _factory_without_config(TokenCleaner),
+        "tokencleaner",
+        account="token-cleaner",
+    ),
+    ControllerEntry(
+        "ttl-after-finished-controller",
+        _factory_without_config(TTLAfterFinishedController),
+        "ttl-after-finished",
+    ),
+    ControllerEntry(
+        "validatingadmissionpolicy-status-controller",
+        _factory_without_config(PolicyStatusController),
         workers=1,
     ),
-    Row(
+    ControllerEntry(
+        "volume-hold-controller",
+        lambda _, clock: (
+            hold.HoldExpiryController(clock.monotonic),
+            hold.DirectorySwitchController(),
+        ),
+        workers=1,
+    ),
+    ControllerEntry(
         "volumeattributesclass-protection-controller",
-        _plain(protection.AttributesClassProtection),
+        _factory_without_config(protection.AttributesClassProtection),
         workers=1,
     ),
 )
 
 
-def choose(words: Iterable[str]) -> list[Row]:
+def select_controllers(words: Iterable[str]) -> list[ControllerEntry]:
     """Return the controllers that the items of `--controllers` enable.
 
     `*` enables all, `foo` enables foo, and `-foo` disables foo. As upstream, the first item that

@@ -12,38 +12,38 @@ import click
 
 from wherry.api.families import parse_ranges
 from wherry.controllers.autoscaler.controller import AutoscalerConfig
-from wherry.controllers.autoscaler.replica_calculator import StartUp
-from wherry.controllers.catalogue import CONTROLLERS, choose
+from wherry.controllers.autoscaler.replica_calculator import CpuStartupPeriod
+from wherry.controllers.catalogue import CONTROLLERS, select_controllers
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.manifests.mesh_off import MeshOff
+from wherry.controllers.manifests.mesh_off import MeshLeftoverReporter
 from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.zones import EvictionRates
 from wherry.controllers.volume.reclaim import RECYCLER_IMAGE
 from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, FILE, Flag, duration_s
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.flags import DIRECTORY, FILE, Flag, parse_duration_flag
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.system.memory import collect_regularly
 from wherry.system.text import decode
 
 
-def _duration(text: str) -> float:
+def _parse_duration(text: str) -> float:
     """Parse a duration such as `8760h0m0s`, or a plain number of seconds."""
     try:
         seconds = float(text)
     except ValueError:
-        seconds = duration_s(text)
+        seconds = parse_duration_flag(text)
     if seconds < 0 or math.isnan(seconds):
         raise click.BadParameter(f"{text!r}: expected a duration of 0s or more")
     return seconds
 
 
-def _controllers(values: tuple[str, ...]) -> tuple[str, ...]:
+def _parse_controllers_flag(values: tuple[str, ...]) -> tuple[str, ...]:
     """Split the `--controllers` values at commas, and reject unknown controller names."""
     words = tuple(word.strip() for value in values for word in value.split(",") if word.strip())
-    choose(words)
+    select_controllers(words)
     return words
 
 
@@ -54,13 +54,13 @@ class AutoscalerFlags:
     horizontal_pod_autoscaler_sync_period: Annotated[
         float,
         "Interval at which an autoscaler's metrics are read.",
-        Flag(default="15s", parse=_duration),
+        Flag(default="15s", parse=_parse_duration),
     ]
     horizontal_pod_autoscaler_downscale_stabilization: Annotated[
         float,
         "An autoscaler scales down only to the highest replica count recommended within this "
         "window.",
-        Flag(default="5m0s", parse=_duration),
+        Flag(default="5m0s", parse=_parse_duration),
     ]
     horizontal_pod_autoscaler_tolerance: Annotated[
         float,
@@ -70,25 +70,25 @@ class AutoscalerFlags:
     horizontal_pod_autoscaler_cpu_initialization_period: Annotated[
         float,
         "Time after a pod's start in which its CPU usage counts only if the pod is ready.",
-        Flag(default="5m0s", parse=_duration),
+        Flag(default="5m0s", parse=_parse_duration),
     ]
     horizontal_pod_autoscaler_initial_readiness_delay: Annotated[
         float,
         "Time after a pod's start in which a change of its readiness counts as the first one.",
-        Flag(default="30s", parse=_duration),
+        Flag(default="30s", parse=_parse_duration),
     ]
 
     def __post_init__(self) -> None:
         if self.horizontal_pod_autoscaler_sync_period <= 0:
             raise click.UsageError("--horizontal-pod-autoscaler-sync-period must be more than 0s")
 
-    def config(self) -> AutoscalerConfig:
+    def to_config(self) -> AutoscalerConfig:
         """Return the autoscaler's configuration from these flags."""
         return AutoscalerConfig(
             self.horizontal_pod_autoscaler_sync_period,
             self.horizontal_pod_autoscaler_downscale_stabilization,
             self.horizontal_pod_autoscaler_tolerance,
-            StartUp(
+            CpuStartupPeriod(
                 self.horizontal_pod_autoscaler_cpu_initialization_period,
                 self.horizontal_pod_autoscaler_initial_readiness_delay,
             ),
@@ -115,7 +115,7 @@ class IpamFlags:
         int, click.IntRange(1, 126), "Prefix length of a node's IPv6 subnet."
     ] = 64
 
-    def ranges(self) -> tuple[PodRange, ...]:
+    def pod_cidr_ranges(self) -> tuple[PodRange, ...]:
         """Return the ranges from which nodes get podCIDRs; none without `--allocate-node-cidrs`."""
         if not self.allocate_node_cidrs:
             return ()
@@ -130,7 +130,7 @@ class IpamFlags:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class ControllerManagerFlags:
     """The flags of `wherry controller-manager`."""
 
     client: ClientFlags
@@ -139,7 +139,7 @@ class Flags:
         tuple[str, ...],
         "Controllers to run: '*' enables all, 'foo' the one named foo, '-foo' disables it. "
         f"All controllers: {', '.join(row.name for row in CONTROLLERS)}.",
-        Flag(parse=_controllers),
+        Flag(parse=_parse_controllers_flag),
     ] = ("*",)
     autoscaler: AutoscalerFlags
     ipam: IpamFlags
@@ -158,12 +158,12 @@ class Flags:
     node_monitor_grace_period: Annotated[
         float,
         "Time without a heartbeat after which a node is NotReady.",
-        Flag(default="50s", parse=_duration),
+        Flag(default="50s", parse=_parse_duration),
     ]
     node_startup_grace_period: Annotated[
         float,
         "The same for a node that has never posted its status.",
-        Flag(default="60s", parse=_duration),
+        Flag(default="60s", parse=_parse_duration),
     ]
     node_eviction_rate: Annotated[
         float,
@@ -223,12 +223,12 @@ class Flags:
     cluster_signing_duration: Annotated[
         float,
         "The maximum lifetime of a certificate that it signs.",
-        Flag(default="8760h0m0s", parse=_duration),
+        Flag(default="8760h0m0s", parse=_parse_duration),
     ]
 
 
 @process_command("controller-manager", health_port=10257)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: ControllerManagerFlags) -> None:
     """Run the control loops."""
     if flags.manifests_masters and not flags.service_account_private_key_file:
         raise click.UsageError("--manifests-masters needs --service-account-private-key-file")
@@ -246,33 +246,35 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             flags.unhealthy_zone_threshold,
             flags.large_cluster_size_threshold,
         ),
-        pod_ranges=flags.ipam.ranges(),
+        pod_ranges=flags.ipam.pod_cidr_ranges(),
         terminated_pod_threshold=flags.terminated_pod_gc_threshold,
         reserved_ports=flags.service_lb_reserved_port,
         reserved_addresses=flags.service_lb_reserved_address,
         recycler_image=flags.pv_recycler_image,
-        root_ca=_read("--kube-root-ca-file", flags.kube_root_ca_file),
-        token_key=_token_key(flags.service_account_private_key_file),
-        signing_ca=_authority(flags.cluster_signing_cert_file, flags.cluster_signing_key_file),
+        root_ca=_read_flag_file("--kube-root-ca-file", flags.kube_root_ca_file),
+        token_key=_read_token_key(flags.service_account_private_key_file),
+        signing_ca=_load_signing_ca(
+            flags.cluster_signing_cert_file, flags.cluster_signing_key_file
+        ),
         signing_s=flags.cluster_signing_duration,
-        csi_drivers=dict(map(_csi_driver, flags.csi_driver)),
-        autoscaler=flags.autoscaler.config(),
+        csi_drivers=dict(map(_parse_csi_driver_flag, flags.csi_driver)),
+        autoscaler=flags.autoscaler.to_config(),
         **asdict(flags.election),
     )
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         api = flags.client.connect(runtime.rng)
         manager = ControllerManager(
             config, api, clock=runtime.clock, rng=runtime.rng, acting_as=api.acting_as
         )
-        runtime.health.add_check("caches", manager.not_ready)
+        runtime.health.add_check("caches", manager.why_not_ready)
         collect_regularly()
         try:
             async with asyncio.TaskGroup() as tasks:
                 if flags.manifests is not None:
                     deployer = api.acting_as("system:serviceaccount:kube-system:deploy-controller")
-                    mesh_off = MeshOff(flags.manifests, deployer, runtime.clock)
-                    runtime.health.add_problem("mesh", mesh_off.problem)
+                    mesh_off = MeshLeftoverReporter(flags.manifests, deployer, runtime.clock)
+                    runtime.health.add_problem("mesh", mesh_off.leftovers_message)
                     tasks.create_task(mesh_off.run())
                 await manager.run()
         finally:
@@ -281,14 +283,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     run(main, process)
 
 
-def _csi_driver(text: str) -> tuple[str, str]:
+def _parse_csi_driver_flag(text: str) -> tuple[str, str]:
     name, _, socket = text.partition("=")
     if not name or not socket.removeprefix("unix://").startswith("/"):
         raise click.UsageError(f"--csi-driver: expected NAME=/PATH/OF/SOCKET, got {text!r}")
     return name, socket
 
 
-def _authority(certificate: Path | None, key: Path | None) -> KeyPair | None:
+def _load_signing_ca(certificate: Path | None, key: Path | None) -> KeyPair | None:
     if (certificate is None) != (key is None):
         raise click.UsageError(
             "give both --cluster-signing-cert-file and --cluster-signing-key-file, or neither"
@@ -296,8 +298,8 @@ def _authority(certificate: Path | None, key: Path | None) -> KeyPair | None:
     if certificate is None:
         return None
     pair = KeyPair(
-        _read("--cluster-signing-cert-file", certificate).encode(),
-        _read("--cluster-signing-key-file", key).encode(),
+        _read_flag_file("--cluster-signing-cert-file", certificate).encode(),
+        _read_flag_file("--cluster-signing-key-file", key).encode(),
     )
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key)
@@ -306,15 +308,15 @@ def _authority(certificate: Path | None, key: Path | None) -> KeyPair | None:
     return pair
 
 
-def _token_key(path: Path | None) -> str:
+def _read_token_key(path: Path | None) -> str:
     flag = "--service-account-private-key-file"
-    key = _read(flag, path)
+    key = _read_flag_file(flag, path)
     if path is not None and not re.search("-----BEGIN (EC )?PRIVATE KEY-----", key):
         raise click.UsageError(f"{flag}: {path}: expected an unencrypted EC P-256 key in PEM")
     return key
 
 
-def _read(flag: str, path: Path | None) -> str:
+def _read_flag_file(flag: str, path: Path | None) -> str:
     if path is None:
         return ""
     try:

@@ -23,11 +23,11 @@ from wherry.client.election import LeaderElector
 from wherry.client.events import GATHER_S, EventRecorder
 from wherry.control.driver import Driver
 from wherry.controllers.caches import SharedInformers
-from wherry.controllers.catalogue import choose
+from wherry.controllers.catalogue import select_controllers
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
-from wherry.controllers.manifests.applier import NAME, Manifests
-from wherry.controllers.manifests.masters import OtherMasters
+from wherry.controllers.manifests.applier import NAME, ManifestApplier
+from wherry.controllers.manifests.masters import FingerprintExchange
 
 LEASE_NAME: Final = "kube-controller-manager"
 _DEPLOYER: Final = "deploy-controller"
@@ -64,17 +64,17 @@ class ControllerManager:
         self._rng = rng
         self._caches: SharedInformers | None = None
         self._elector: LeaderElector | None = None
-        self._masters: OtherMasters | None = None
+        self._masters: FingerprintExchange | None = None
         if config.manifests and config.manifests_masters and config.manifests_key:
-            self._masters = OtherMasters(
+            self._masters = FingerprintExchange(
                 config.manifests,
                 config.manifests_masters,
                 config.manifests_key,
-                self._api_of(_DEPLOYER),
+                self._api_as_account(_DEPLOYER),
                 clock=clock,
             )
 
-    def not_ready(self) -> str | None:
+    def why_not_ready(self) -> str | None:
         """Return why the controller manager is not ready, or None if it is (readiness check)."""
         if self._caches is not None:
             return None if self._caches.synced else "caches are not synced"
@@ -85,17 +85,17 @@ class ControllerManager:
     async def run(self) -> None:
         """Run the controllers whenever this process wins the leader election, until cancelled."""
         if self._masters is None:
-            await self._compete()
+            await self._run_leader_election()
             return
         async with asyncio.TaskGroup() as group:
             recording = group.create_task(self._masters.run())
-            await self._compete()
+            await self._run_leader_election()
             recording.cancel()
 
-    async def _compete(self) -> None:
+    async def _run_leader_election(self) -> None:
         config = self._config
         if not config.leader_elect:
-            await self._lead()
+            await self._run_as_leader()
             return
         self._elector = LeaderElector(
             self._api,
@@ -108,14 +108,14 @@ class ControllerManager:
             retry_s=config.retry_s,
             masters=config.masters,
         )
-        await self._elector.run(self._lead)
+        await self._elector.run(self._run_as_leader)
 
-    async def _lead(self) -> None:
+    async def _run_as_leader(self) -> None:
         """Start fresh informers, wait for them to sync, then run the chosen controllers."""
         caches = SharedInformers(self._api, self._rng)
         drivers = []
         recorders = []
-        for row in choose(self._config.controllers):
+        for row in select_controllers(self._config.controllers):
             for controller in row.make(self._config, self._clock):
                 source = row.source or controller.name
                 events = EventRecorder(
@@ -124,7 +124,7 @@ class ControllerManager:
                 recorders.append(events)
                 driver = Driver(
                     controller,
-                    self._api_of(row.service_account),
+                    self._api_as_account(row.service_account),
                     caches,
                     clock=self._clock,
                     rng=self._rng,
@@ -145,20 +145,20 @@ class ControllerManager:
                 for driver in drivers:
                     group.create_task(driver.run())
                 if self._config.manifests is not None:
-                    group.create_task(self._deploy(self._config.manifests, caches))
+                    group.create_task(self._run_manifest_deployer(self._config.manifests, caches))
         finally:
             self._caches = None
 
-    def _api_of(self, account: str) -> Api:
+    def _api_as_account(self, account: str) -> Api:
         if self._acting_as is None or not account:
             return self._api
         return self._acting_as(f"system:serviceaccount:kube-system:{account}")
 
-    async def _deploy(self, directory: Path, caches: SharedInformers) -> None:
+    async def _run_manifest_deployer(self, directory: Path, caches: SharedInformers) -> None:
         events = EventRecorder(self._api, self._clock, NAME, rng=self._rng)
-        api = self._api_of(_DEPLOYER)
+        api = self._api_as_account(_DEPLOYER)
         custom = partial(referenced_kind, caches)
-        manifests = Manifests(
+        manifests = ManifestApplier(
             directory, api, clock=self._clock, events=events, custom=custom, masters=self._masters
         )
         async with asyncio.TaskGroup() as group:

@@ -14,7 +14,7 @@ GROUP_KIND: Final = "groupKind"
 
 
 @cache
-def _built_in() -> frozenset[str]:
+def _builtin_resource_names() -> frozenset[str]:
     from wherry.kinds.catalogue import BUILT_IN  # slow, and `kubectl why` needs only the views
 
     return frozenset(kind.qualified for kind in BUILT_IN)
@@ -28,43 +28,43 @@ class CustomObject(View, frozen=True):
     kind: str = ""
 
 
-class Unserved(CustomObject, frozen=True):
+class UnservedObject(CustomObject, frozen=True):
     """A custom object that is dropped from the cache because its kind is no longer served.
 
     This is not a deletion: the object may still be in the store.
     """
 
 
-class _Names(View, frozen=True):
+class _CrdNames(View, frozen=True):
     plural: str = ""
     kind: str = ""
 
 
-class _Version(View, frozen=True):
+class _CrdVersion(View, frozen=True):
     name: str = ""
     served: bool = False
     storage: bool = False
 
 
-class _Spec(View, frozen=True):
+class _CrdSpec(View, frozen=True):
     group: str = ""
     scope: str = ""
-    names: _Names = _Names()
-    versions: tuple[_Version, ...] = ()
+    names: _CrdNames = _CrdNames()
+    versions: tuple[_CrdVersion, ...] = ()
 
 
-class _Status(View, frozen=True):
+class _CrdStatus(View, frozen=True):
     conditions: tuple[Condition, ...] = ()
 
 
-class Definition(View, frozen=True):
+class CrdView(View, frozen=True):
     """A CustomResourceDefinition without its schemas."""
 
     metadata: ObjectMeta = ObjectMeta()
-    spec: _Spec = _Spec()
-    status: _Status = _Status()
+    spec: _CrdSpec = _CrdSpec()
+    status: _CrdStatus = _CrdStatus()
 
-    def served(self, preferred: str = "") -> Kind | None:
+    def usable_kind(self, preferred: str = "") -> Kind | None:
         """Return the custom kind, or None unless it is established and has a served version.
 
         The version is `preferred` if that is served, and otherwise preferably the storage version,
@@ -73,7 +73,7 @@ class Definition(View, frozen=True):
         spec, conditions = self.spec, self.status.conditions
         versions = [each for each in spec.versions if each.served]
         established = any((c.type, c.status) == ("Established", "True") for c in conditions)
-        if not (versions and established) or self.metadata.name in _built_in():
+        if not (versions and established) or self.metadata.name in _builtin_resource_names():
             return None
         best = max(versions, key=lambda each: (each.name == preferred, each.storage))
         return Kind(
@@ -86,24 +86,26 @@ def group_kind(api_version: str, kind: str) -> str:
     return f"{api_version.rpartition('/')[0]}/{kind}"
 
 
-def group_kind_index(definition: Definition) -> Iterable[str]:
+def group_kind_index(definition: CrdView) -> Iterable[str]:
     """Return the index key `group/Kind` of a CustomResourceDefinition; none if it is not served."""
-    kind = definition.served()
+    kind = definition.usable_kind()
     return () if kind is None else (group_kind(kind.api_version, kind.kind),)
 
 
-def custom_kinds(caches: Caches) -> list[Kind]:
+def list_custom_kinds(caches: Caches) -> list[Kind]:
     """Return all custom kinds that are served."""
-    return [kind for each in caches[CUSTOM_RESOURCE_DEFINITION].values() if (kind := each.served())]
+    return [
+        kind for each in caches[CUSTOM_RESOURCE_DEFINITION].values() if (kind := each.usable_kind())
+    ]
 
 
-def custom_kind(caches: Caches, name: str, version: str = "") -> Kind | None:
+def find_custom_kind(caches: Caches, name: str, version: str = "") -> Kind | None:
     """Return the custom kind `name` (`group/Kind`), or None if it is not served.
 
     The result has `version` if that is served, otherwise the version that the informer watches.
     """
-    found: Iterable[Definition] = caches[CUSTOM_RESOURCE_DEFINITION].by_index(GROUP_KIND, name)
-    return next((each.served(version) for each in found), None)
+    found: Iterable[CrdView] = caches[CUSTOM_RESOURCE_DEFINITION].by_index(GROUP_KIND, name)
+    return next((each.usable_kind(version) for each in found), None)
 
 
 def referenced_kind(caches: Caches, api_version: str, kind: str) -> Kind | None:
@@ -111,4 +113,4 @@ def referenced_kind(caches: Caches, api_version: str, kind: str) -> Kind | None:
 
     The result has the reference's version if that version is served.
     """
-    return custom_kind(caches, group_kind(api_version, kind), api_version.rpartition("/")[2])
+    return find_custom_kind(caches, group_kind(api_version, kind), api_version.rpartition("/")[2])

@@ -12,7 +12,7 @@ from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
-from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind, discovered
+from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind, kinds_served_by
 
 log = logging.getLogger(__name__)
 _PERIOD_S: Final = 30.0
@@ -21,7 +21,7 @@ pause starts at a second."""
 _decode = Decoder(AggregatedApi)
 
 
-class Discovery(Informer[AggregatedKind]):
+class AggregatedKindInformer(Informer[AggregatedKind]):
     """An informer of aggregated kinds that polls discovery, which cannot be watched.
 
     `services` is the informer of APIServices; a change there triggers a poll.
@@ -40,7 +40,7 @@ class Discovery(Informer[AggregatedKind]):
         while True:
             self._changed.clear()
             try:
-                await self._discover()
+                await self._poll_discovery()
             except (StatusError, UnavailableError) as error:
                 log.info("discovery of aggregated APIs: %s", error)
             self.synced.set()
@@ -49,8 +49,8 @@ class Discovery(Informer[AggregatedKind]):
                     await self._changed.wait()
                 self._pauses.reset()
 
-    async def _discover(self) -> None:
+    async def _poll_discovery(self) -> None:
         listed = (await self._api.list(AGGREGATED_API)).items if self._services.items else ()
-        found = discovered([_decode(raw) for raw in listed], self.values())
+        found = kinds_served_by([_decode(raw) for raw in listed], self.values())
         for name in sorted(self.items.keys() | found.keys()):
-            self._set(name, found.get(name))
+            self._store_and_notify(name, found.get(name))

@@ -1,7 +1,7 @@
 """ReplicaSet and ReplicationController: create and delete pods until the number is right. Pure.
 
 The two kinds differ in how a selector is written and in nothing else, so both are read
-into a `Replicator` and decided on here. `workload/ranking.py` says which pods are deleted first.
+into a `ReplicaOwner` and decided on here. `workload/ranking.py` says which pods are deleted first.
 Source of the rules and the events: kubernetes `pkg/controller/replicaset/replica_set.go`.
 """
 
@@ -27,21 +27,21 @@ from wherry.control.framework import (
     Delete,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     controller_keys,
     controller_uid_index,
     orphan_index,
     own_key,
     reference,
 )
-from wherry.controllers.live import confirmed
+from wherry.controllers.live import confirm_before_delete
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 from wherry.controllers.workload.availability import count_available
-from wherry.controllers.workload.ownership import claim, still_there
-from wherry.controllers.workload.ranking import cost_of_deletion
+from wherry.controllers.workload.ownership import adopt_and_release, owner_still_exists
+from wherry.controllers.workload.ranking import scale_down_sort_key
 from wherry.controllers.workload.template import new_pod, template_meta
 
 BURST_REPLICAS: Final = 500
@@ -53,7 +53,7 @@ _COALESCE_S: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
-class Replicator:
+class ReplicaOwner:
     """The fields that ReplicaSet and ReplicationController share, for one decision about both."""
 
     kind: Kind
@@ -65,10 +65,10 @@ class Replicator:
     status: ReplicaSetStatus
 
 
-def from_replica_set(rs: ReplicaSet) -> Replicator:
-    """Convert a ReplicaSet to a `Replicator`."""
+def from_replica_set(rs: ReplicaSet) -> ReplicaOwner:
+    """Convert a ReplicaSet to a `ReplicaOwner`."""
     spec = rs.spec
-    return Replicator(
+    return ReplicaOwner(
         REPLICA_SET,
         rs.metadata,
         rs.replicas,
@@ -79,11 +79,11 @@ def from_replica_set(rs: ReplicaSet) -> Replicator:
     )
 
 
-def from_replication_controller(rc: ReplicationController) -> Replicator:
+def from_replication_controller(rc: ReplicationController) -> ReplicaOwner:
     """Convert a ReplicationController; a missing selector defaults to the template's labels."""
     spec = rc.spec
     labels = spec.selector or template_meta(spec.template).get("labels") or {}
-    return Replicator(
+    return ReplicaOwner(
         REPLICATION_CONTROLLER,
         rc.metadata,
         1 if spec.replicas is None else spec.replicas,
@@ -95,7 +95,7 @@ def from_replication_controller(rc: ReplicationController) -> Replicator:
 
 
 def reconcile(
-    owner: Replicator,
+    owner: ReplicaOwner,
     pods: Sequence[Pod],
     *,
     now: float,
@@ -122,20 +122,20 @@ def reconcile(
     active = [p for p in pods if p.active]
     actions: list[Action] = []
     available, again_s = count_available(active, owner.min_ready_s, now)
-    status = _status(owner, active, available, failure, now, current=current)
+    status = _compute_status(owner, active, available, failure, now, current=current)
     if owner.kind is REPLICA_SET:
         going = (p.metadata.deleting and not p.finished for p in pods)
         status = replace(status, terminating_replicas=sum(going) if len(active) < len(pods) else 0)
     if status != owner.status:
-        actions.append(_set_status(owner, status))
+        actions.append(_status_patch(owner, status))
     if current and not owner.meta.deleting and len(active) != owner.replicas:
-        actions += _scale(owner, active, now, related or {})
-        if not (pods or failure) and _is_new(owner, now):
+        actions += _scale_pods(owner, active, now, related or {})
+        if not (pods or failure) and _is_just_created(owner, now):
             del actions[:-1]  # nothing to count yet; the first pod, or its refusal, brings a pass
-    return Result(actions, again_s, _pause_s(owner.status, status))
+    return Result(actions, again_s, _status_batch_delay_s(owner.status, status))
 
 
-def _is_new(owner: Replicator, now: float) -> bool:
+def _is_just_created(owner: ReplicaOwner, now: float) -> bool:
     """Tell whether a ReplicaSet or ReplicationController is under 2 s old and has no status.
 
     The time is short because, if pod creations time out, the Deployment needs a status to roll
@@ -145,7 +145,7 @@ def _is_new(owner: Replicator, now: float) -> bool:
     return created is not None and abs(now - parse_time(created)) < _NEW_S
 
 
-def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
+def _status_batch_delay_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
     """Return a pause that batches the status writes for pods that become ready one by one.
 
     The pause is shorter than a node needs for the pods that are still starting.
@@ -154,13 +154,13 @@ def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
     return min(0.04 * (new.replicas - new.ready_replicas), 0.5) if one_by_one else 0.0
 
 
-def _scale(
-    owner: Replicator, active: list[Pod], now: float, related: Mapping[str, int]
+def _scale_pods(
+    owner: ReplicaOwner, active: list[Pod], now: float, related: Mapping[str, int]
 ) -> list[Action]:
     missing = owner.replicas - len(active)
     ref = reference(owner.kind, owner.meta)
     if missing > 0:
-        telling = Telling(
+        telling = OutcomeEvents(
             ref,
             success=("SuccessfulCreate", "Created pod: {name}"),
             failure=("FailedCreate", "Error creating: {error}"),
@@ -168,20 +168,20 @@ def _scale(
         count = min(missing, BURST_REPLICAS)
         body = new_pod(owner.kind, owner.meta, owner.template)
         return [Create(POD, owner.meta.namespace, body, count, telling=telling)]
-    telling = Telling(
+    telling = OutcomeEvents(
         ref,
         success=("SuccessfulDelete", "Deleted pod: {name}"),
         failure=("FailedDelete", "Error deleting: {error}"),
     )
-    ranked = sorted(active, key=lambda pod: cost_of_deletion(pod, now, related))
+    ranked = sorted(active, key=lambda pod: scale_down_sort_key(pod, now, related))
     return [
         Delete(POD, p.metadata.namespace, p.metadata.name, p.metadata.uid, telling=telling)
         for p in ranked[: min(-missing, BURST_REPLICAS)]
     ]
 
 
-def _status(
-    owner: Replicator,
+def _compute_status(
+    owner: ReplicaOwner,
     active: Sequence[Pod],
     available: int,
     failure: str,
@@ -211,7 +211,7 @@ def _status(
     )
 
 
-def _set_status(owner: Replicator, status: ReplicaSetStatus) -> Patch:
+def _status_patch(owner: ReplicaOwner, status: ReplicaSetStatus) -> Patch:
     """Return the patch of the owner's whole status; most zero counters are omitted, as upstream."""
     body: Json = {
         "replicas": status.replicas,
@@ -240,7 +240,7 @@ class ReplicaSetController:
     kind = REPLICA_SET
 
     def __init__(self) -> None:
-        self.sources = _sources(self.kind)
+        self.sources = _watch_sources(self.kind)
         self.indices = _INDICES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -255,7 +255,7 @@ class ReplicaSetController:
             for sibling in siblings:
                 pods = env.caches[POD].by_index(CONTROLLER_UID, sibling.metadata.uid)
                 related.update(p.spec.node_name for p in pods if p.active)
-        return await _pass(owner, env, related)
+        return await _claim_pods_and_reconcile(owner, env, related)
 
 
 class ReplicationControllerController:
@@ -265,14 +265,14 @@ class ReplicationControllerController:
     kind = REPLICATION_CONTROLLER
 
     def __init__(self) -> None:
-        self.sources = _sources(self.kind)
+        self.sources = _watch_sources(self.kind)
         self.indices = _INDICES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         rc: ReplicationController | None = env.caches[REPLICATION_CONTROLLER].get(key)
         if rc is None:
             return Result()
-        return await _pass(from_replication_controller(rc), env, {})
+        return await _claim_pods_and_reconcile(from_replication_controller(rc), env, {})
 
 
 _INDICES = (
@@ -283,7 +283,7 @@ _INDICES = (
 )
 
 
-def _sources(kind: Kind) -> tuple[Source, ...]:
+def _watch_sources(kind: Kind) -> tuple[Source, ...]:
     return Source(kind, own_key), Source(POD, _pod_keys(kind), _COALESCE_S)
 
 
@@ -297,29 +297,31 @@ def _pod_keys(kind: Kind) -> Any:
             read: Any = from_replica_set if kind is REPLICA_SET else from_replication_controller
             for candidate in caches[kind].values():
                 same = candidate.metadata.namespace == new.metadata.namespace
-                if same and _selects(read(candidate).selector, new):
+                if same and _selector_matches_pod(read(candidate).selector, new):
                     found.add(candidate.metadata.key)
         return found
 
     return keys
 
 
-def _selects(selector: LabelSelector, pod: Pod) -> bool:
+def _selector_matches_pod(selector: LabelSelector, pod: Pod) -> bool:
     return bool(selector) and selector.matches(pod.metadata.labels)
 
 
-async def _pass(owner: Replicator, env: Environment, related: Mapping[str, int]) -> Result:
+async def _claim_pods_and_reconcile(
+    owner: ReplicaOwner, env: Environment, related: Mapping[str, int]
+) -> Result:
     cache = env.caches[POD]
     candidates = [
         *cache.by_index(CONTROLLER_UID, owner.meta.uid),
         *(p for p in cache.by_index(ORPHANS, owner.meta.namespace) if p.active),
     ]
-    mine, claims = claim(owner.kind, owner.meta, owner.selector, POD, candidates)
+    mine, claims = adopt_and_release(owner.kind, owner.meta, owner.selector, POD, candidates)
     if claims:
-        if not env.current or not await still_there(owner.kind, owner.meta, env):
+        if not env.current or not await owner_still_exists(owner.kind, owner.meta, env):
             return Result()
         return Result(claims)  # count again when the cache shows them
     result = reconcile(
         owner, mine, now=env.now, current=env.current, failure=env.failure, related=related
     )
-    return (await confirmed(result, env, owner.kind, owner.meta)).paced(len(mine))
+    return (await confirm_before_delete(result, env, owner.kind, owner.meta)).paced(len(mine))

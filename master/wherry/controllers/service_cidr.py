@@ -13,7 +13,7 @@ from typing import Any, Final
 from wherry.api import conditions
 from wherry.api.kinds import SERVICE, SERVICE_CIDR
 from wherry.api.objects import Condition
-from wherry.api.objects.service_cidr import ServiceCIDR, offers
+from wherry.api.objects.service_cidr import ServiceCIDR, is_allocatable_ip
 from wherry.control.framework import NOTHING, Caches, Environment, Patch, Result, Source, own_key
 from wherry.control.guarded import patch, patch_status, remove_finalizer
 
@@ -30,7 +30,7 @@ _RECHECK_S: Final = 60.0
 the cache."""
 
 
-def _terminating(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+def _terminating_cidr_keys(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     return [each.metadata.name for each in caches[SERVICE_CIDR].values() if each.metadata.deleting]
 
 
@@ -41,8 +41,8 @@ class ServiceCIDRController:
     indices = ()
     sources = (
         Source(SERVICE_CIDR, own_key),
-        Source(SERVICE_CIDR, _terminating),
-        Source(SERVICE, _terminating, delay_s=1.0),
+        Source(SERVICE_CIDR, _terminating_cidr_keys),
+        Source(SERVICE, _terminating_cidr_keys, delay_s=1.0),
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -57,16 +57,16 @@ class ServiceCIDRController:
         if meta.deleting:
             if FINALIZER not in meta.finalizers:
                 return NOTHING
-            if await _is_needed(cidr, env):
-                return Result(_report(cidr, _IN_USE, env.now), again_s=_RECHECK_S)
+            if await _is_still_in_use(cidr, env):
+                return Result(_ready_condition_patches(cidr, _IN_USE, env.now), again_s=_RECHECK_S)
             return Result([remove_finalizer(SERVICE_CIDR, meta, FINALIZER)])
         if FINALIZER not in meta.finalizers:
             body = {"metadata": {"finalizers": [*meta.finalizers, FINALIZER]}}
             return Result([patch(SERVICE_CIDR, meta, body)])
-        return Result(_report(cidr, _READY, env.now))
+        return Result(_ready_condition_patches(cidr, _READY, env.now))
 
 
-async def _is_needed(cidr: ServiceCIDR, env: Environment) -> bool:
+async def _is_still_in_use(cidr: ServiceCIDR, env: Environment) -> bool:
     """Tell whether a Service has a clusterIP in `cidr` that no undeleted ServiceCIDR covers."""
     own = cidr.networks
     lasting = [
@@ -76,14 +76,17 @@ async def _is_needed(cidr: ServiceCIDR, env: Environment) -> bool:
         for network in other.networks
     ]
     return any(
-        any(offers(n, address) for n in own) and not any(offers(n, address) for n in lasting)
+        any(is_allocatable_ip(n, address) for n in own)
+        and not any(is_allocatable_ip(n, address) for n in lasting)
         for service in await env.fetch_objects(SERVICE, "")
         for address in service["spec"].get("clusterIPs", ())
         if address not in ("", "None")
     )
 
 
-def _report(cidr: ServiceCIDR, state: tuple[str, str, str], now: float) -> list[Patch]:
+def _ready_condition_patches(
+    cidr: ServiceCIDR, state: tuple[str, str, str], now: float
+) -> list[Patch]:
     """Return the patch that sets Ready to `state` (status, reason, message); [] if it is so."""
     status, reason, message = state
     old = conditions.find(cidr.status.conditions, "Ready")

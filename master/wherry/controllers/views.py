@@ -28,7 +28,7 @@ from wherry.api.objects import (
     storage,
 )
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
-from wherry.controllers.custom_kinds import Definition
+from wherry.controllers.custom_kinds import CrdView
 from wherry.controllers.job.views import CronJob, Job
 
 
@@ -357,7 +357,7 @@ class DisruptionBudget(View, frozen=True):
     spec: DisruptionBudgetSpec = DisruptionBudgetSpec()
     status: DisruptionBudgetStatus = DisruptionBudgetStatus()
 
-    def covers(self, labels: dict[str, str]) -> bool:
+    def selects_labels(self, labels: dict[str, str]) -> bool:
         """Tell whether the budget selects a pod with `labels`; a nil selector selects none."""
         return self.spec.selector is not None and self.spec.selector.compiled().matches(labels)
 
@@ -474,12 +474,12 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.RESOURCE_SLICE: resource_slice.ResourceSlice,
     kinds.JOB: Job,
     kinds.CRON_JOB: CronJob,
-    kinds.CUSTOM_RESOURCE_DEFINITION: Definition,
+    kinds.CUSTOM_RESOURCE_DEFINITION: CrdView,
 }
 """The view of each kind in the shared caches; every other kind is cached as `Meta`."""
 
 
-def view_of(kind: Kind) -> type[View]:
+def view_type_of(kind: Kind) -> type[View]:
     """Return the view type that the cache of `kind` holds."""
     return VIEWS.get(kind, Meta)
 

@@ -6,7 +6,7 @@ from typing import Final
 from wherry.dashboard.actions.buttons import BUTTONS
 from wherry.dashboard.actions.deploy import DEPLOY
 from wherry.dashboard.actions.editor import EDIT
-from wherry.dashboard.extension import Action, Page, Tab
+from wherry.dashboard.extension import DashboardPage, ObjectAction, ObjectTab
 from wherry.dashboard.inside.masters import MASTERS
 from wherry.dashboard.inside.mesh import MESH
 from wherry.dashboard.inside.packet import PACKET
@@ -17,7 +17,7 @@ from wherry.dashboard.observe.shell import SHELL_TAB
 from wherry.dashboard.views.releases import RELEASES
 from wherry.dashboard.views.volumes import VOLUMES
 
-PAGES: Final[Sequence[Page]] = (
+PAGES: Final[Sequence[DashboardPage]] = (
     DEPLOY,
     LOGS_PAGE,
     RELEASES,
@@ -27,5 +27,5 @@ PAGES: Final[Sequence[Page]] = (
     PACKET,
     MESH,
 )
-TABS: Final[Sequence[Tab]] = (LOGS_TAB, SHELL_TAB, METRICS_TAB, EDIT)
-ACTIONS: Final[Sequence[Action]] = BUTTONS
+TABS: Final[Sequence[ObjectTab]] = (LOGS_TAB, SHELL_TAB, METRICS_TAB, EDIT)
+ACTIONS: Final[Sequence[ObjectAction]] = BUTTONS

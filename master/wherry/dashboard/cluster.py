@@ -26,7 +26,7 @@ from wherry.api.kinds import Kind
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.dashboard.drafts import Drafts
-from wherry.dashboard.observe.sampler import Sampler
+from wherry.dashboard.observe.sampler import UsageSampler
 
 PULSE_S: Final = 2.0
 _NO_NAMESPACE: Final = "no.namespace"
@@ -35,7 +35,7 @@ _ANSWER_S: Final = 10.0
 _DISCOVERY_PULSES: Final = 5
 
 
-class Cluster:
+class ClusterConnection:
     """The dashboard's connection to a cluster, with the user's identity and cached discovery.
 
     Attributes:
@@ -58,7 +58,7 @@ class Cluster:
 
     def __init__(self, api: RestApi, clock: Clock, flags: Sequence[str] = ()) -> None:
         self.flags = flags
-        self.usage = Sampler(api, clock)
+        self.usage = UsageSampler(api, clock)
         self.api = api
         self.clock = clock
         self.kinds: dict[str, Kind] = {}
@@ -77,43 +77,43 @@ class Cluster:
         """The current time in epoch seconds, corrected to the API server's clock."""
         return self.clock.now() + self._ahead_s
 
-    def kind_of(self, api_version: str, kind: str) -> Kind | None:
+    def find_kind(self, api_version: str, kind: str) -> Kind | None:
         """Return the served kind for a reference's `apiVersion` and `kind`, or None."""
         group = api_version.rpartition("/")[0]
         return next((k for k in self.kinds.values() if (k.group, k.kind) == (group, kind)), None)
 
     async def connect(self) -> None:
         """Read discovery, readiness, version and user name at start-up; raises API errors."""
-        await self.discover()
+        await self.refresh_discovery()
         if not self.kinds:
             raise ConfigError(
                 f"{self.api.config.server} has no aggregated discovery: the dashboard needs "
                 "Wherry, or Kubernetes 1.30 or later"
             )
         with suppress(UnavailableError):  # the page says so, and shows what it can
-            await self._pulse()
+            await self._poll_health()
         with suppress(StatusError):
             version = orjson.loads(await self.api.request("GET", "/version"))
             self.version = version.get("gitVersion", "")
-        await self._identify()
+        await self._read_identity()
 
     @property
     def is_wherry(self) -> bool:
         """Tell whether the API server is Wherry's, and not that of another Kubernetes."""
         return not self.version or "+wherry" in self.version
 
-    async def _identify(self) -> None:
+    async def _read_identity(self) -> None:
         review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
         with suppress(StatusError):  # Kubernetes before 1.28
-            status = await self.review("selfsubjectreviews", review)
+            status = await self.post_review("selfsubjectreviews", review)
             self.user = status.get("userInfo", {}).get("username", "")
 
-    async def discover(self) -> None:
+    async def refresh_discovery(self) -> None:
         """Refresh `kinds`, `watchable` and `short_names` from aggregated discovery."""
         kinds: dict[str, Kind] = {}
         for path in PATHS:
             document = await self.api.request("GET", path, headers={"Accept": AGGREGATED})
-            verbs = _verbs(document)
+            verbs = _verbs_by_resource(document)
             for served in parse_served(document):
                 kind = served.kind
                 if (
@@ -125,13 +125,13 @@ class Cluster:
                         self.watchable.add(kind)
         self.kinds = kinds
 
-    async def review(self, plural: str, body: dict[str, Any]) -> dict[str, Any]:
+    async def post_review(self, plural: str, body: dict[str, Any]) -> dict[str, Any]:
         """POST a review object, such as a SelfSubjectAccessReview, and return its `status`."""
         path = f"/apis/{body['apiVersion']}/{plural}"
         answer = await self.api.request("POST", path, orjson.dumps(body))
         return orjson.loads(answer).get("status") or {}
 
-    async def may(
+    async def is_allowed(
         self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
     ) -> bool:
         """Tell by a SelfSubjectAccessReview whether the user may perform `verb` on `kind`."""
@@ -142,31 +142,33 @@ class Cluster:
             "kind": "SelfSubjectAccessReview",
             "spec": {"resourceAttributes": about},
         }
-        return bool((await self.review("selfsubjectaccessreviews", review)).get("allowed"))
+        return bool((await self.post_review("selfsubjectaccessreviews", review)).get("allowed"))
 
-    async def listable(self, namespace: str) -> set[Kind]:
+    async def listable_kinds(self, namespace: str) -> set[Kind]:
         """Return the kinds that the user may list in `namespace` ("": in all namespaces).
 
         If the permissions cannot be determined, every kind is returned.
         """
         if self.trouble:
             return set(self.kinds.values())
-        everywhere = await self._listable(_NO_NAMESPACE)
+        everywhere = await self._query_listable_kinds(_NO_NAMESPACE)
         if not namespace or len(everywhere) == len(self.kinds):
             return everywhere
-        return everywhere | {kind for kind in await self._listable(namespace) if kind.namespaced}
+        return everywhere | {
+            kind for kind in await self._query_listable_kinds(namespace) if kind.namespaced
+        }
 
-    async def _listable(self, namespace: str) -> set[Kind]:
+    async def _query_listable_kinds(self, namespace: str) -> set[Kind]:
         review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview"}
         status: dict[str, Any] = {"incomplete": True}
         with suppress(WherryError):
             asked = review | {"spec": {"namespace": namespace}}
-            status = await self.review("selfsubjectrulesreviews", asked)
+            status = await self.post_review("selfsubjectrulesreviews", asked)
         return {
             kind
             for kind in self.kinds.values()
             if status.get("incomplete")
-            or any(_lets_list(rule, kind) for rule in status.get("resourceRules") or ())
+            or any(_rule_allows_list(rule, kind) for rule in status.get("resourceRules") or ())
         }
 
     async def run(self) -> None:
@@ -176,15 +178,15 @@ class Cluster:
                 await asyncio.sleep(PULSE_S)
                 try:
                     async with asyncio.timeout(_ANSWER_S):
-                        await self._pulse()
+                        await self._poll_health()
                     if not pulse:
-                        await self.discover()
+                        await self.refresh_discovery()
                 except WherryError as error:
                     self.trouble, self.refused = str(error), isinstance(error, UnauthorizedError)
                 except TimeoutError:
                     self.trouble = f"{self.api.config.server}: no answer in {_ANSWER_S:.0f} s"
 
-    async def _pulse(self) -> None:
+    async def _poll_health(self) -> None:
         try:
             await self.api.request("GET", "/readyz")
         except (ForbiddenError, NotFoundError):
@@ -192,7 +194,7 @@ class Cluster:
         except (InternalError, ServiceUnavailableError) as error:
             raise UnavailableError(f"{self.api.config.server} is not ready") from error
         if self.refused:  # the new credentials may be another user's
-            await self._identify()
+            await self._read_identity()
         self.trouble, self.refused = "", False
         with suppress(WherryError):  # the present can be shown without the past
             self.span = await history.span(self.api)
@@ -202,14 +204,14 @@ class Cluster:
             self._ahead_s = ahead_s if abs(ahead_s) > 2 else 0.0
 
 
-def _lets_list(rule: dict[str, Any], kind: Kind) -> bool:
+def _rule_allows_list(rule: dict[str, Any], kind: Kind) -> bool:
     wanted = {"verbs": "list", "apiGroups": kind.group, "resources": kind.plural}
     return not rule.get("resourceNames") and all(
         {"*", value} & set(rule.get(name) or ()) for name, value in wanted.items()
     )
 
 
-def _verbs(document: bytes) -> dict[str, list[str]]:
+def _verbs_by_resource(document: bytes) -> dict[str, list[str]]:
     """Return the verbs of each resource in aggregated discovery, by its qualified name."""
     return {
         f"{entry['resource']}.{group['metadata'].get('name') or ''}".rstrip("."): entry.get("verbs")

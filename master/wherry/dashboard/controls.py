@@ -9,7 +9,7 @@ from wherry.dashboard.widgets import box, text, tone_icon
 
 
 @contextmanager
-def labelled(label: str, hint: str = "") -> Iterator[None]:
+def labelled_input(label: str, hint: str = "") -> Iterator[None]:
     """Put a label above the input that is drawn inside, and a hint below it."""
     with box("w-field"):
         text(label, "w-field-label", aria_hidden="true")
@@ -18,7 +18,7 @@ def labelled(label: str, hint: str = "") -> Iterator[None]:
             text(hint, "w-field-hint")
 
 
-def entry(
+def text_input(
     label: str, value: str, changed: Callable[[str], object], example: str = "", *, rows: int = 1
 ) -> ui.input:
     """Add a text input that calls `changed` with its new value; `label` is for screen readers."""
@@ -30,7 +30,7 @@ def entry(
     return element
 
 
-def choice(
+def dropdown(
     label: str,
     options: Mapping[str, str],
     value: str,
@@ -53,7 +53,7 @@ def choice(
     return element
 
 
-def tick(label: str, changed: Callable[[bool], object]) -> ui.checkbox:
+def checkbox(label: str, changed: Callable[[bool], object]) -> ui.checkbox:
     """Add an unchecked checkbox that calls `changed` with its new state."""
     return ui.checkbox(label, on_change=lambda event: changed(bool(event.value))).props(
         "dense size=xs"
@@ -70,7 +70,7 @@ def yaml_editor(value: str, changed: Callable[[], object]) -> ui.codemirror:
     return editor.classes("w-editor")
 
 
-def notice(message: str, *, broken: bool = True) -> None:
+def alert_box(message: str, *, broken: bool = True) -> None:
     """Add an alert box with `message`, styled as an error if `broken`, else as a warning."""
     with box(f"w-callout w-callout-{'broken' if broken else 'waiting'}", role="alert"):
         tone_icon("broken" if broken else "waiting")

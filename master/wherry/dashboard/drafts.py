@@ -24,7 +24,7 @@ class Drafts:
         """Return the unsaved text stored under `key`, or None."""
         return self._kept.get(key)
 
-    def keep(self, key: str, draft: Draft) -> None:
+    def save(self, key: str, draft: Draft) -> None:
         """Store `draft` under `key`, dropping the oldest draft beyond `MAX_DRAFTS`."""
         self.discard(key)
         self._kept[key] = draft

@@ -13,14 +13,14 @@ from typing import Any, TypeVar
 
 from wherry.api.errors import WherryError
 from wherry.api.kinds import Kind
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.session import Session
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.session import ViewSession
 
 T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class Subject:
+class ShownObject:
     """The API object that a detail page shows; `obj` is replaced whenever it changes."""
 
     kind: Kind
@@ -32,13 +32,13 @@ class Subject:
     """Held by an action of several writes; the page is not reloaded meanwhile."""
 
     def update(self, obj: dict[str, Any]) -> None:
-        """Replace `obj` with a newer version, and wake `versions` if it differs."""
+        """Replace `obj` with a newer version, and wake `watch_versions` if it differs."""
         if obj != self.obj:
             self.obj = obj
             self._changed.set()
             self._changed = asyncio.Event()
 
-    async def versions(self) -> AsyncGenerator[dict[str, Any], None]:
+    async def watch_versions(self) -> AsyncGenerator[dict[str, Any], None]:
         """Yield the current object, and then each newer version of it, for ever."""
         while True:
             changed = self._changed
@@ -47,7 +47,7 @@ class Subject:
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class DashboardPage:
     """A dashboard page with its own URL path and an entry in the navigation.
 
     Attributes:
@@ -64,15 +64,15 @@ class Page:
     path: str
     title: str
     icon: str
-    view: Callable[[Session], Awaitable[None]]
+    view: Callable[[ViewSession], Awaitable[None]]
     group: str = ""
     past: bool = False
-    offered: Callable[[Cluster], bool] = lambda _: True
-    allowed: Callable[[Session], Awaitable[bool]] | None = None
+    offered: Callable[[ClusterConnection], bool] = lambda _: True
+    allowed: Callable[[ViewSession], Awaitable[bool]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Tab:
+class ObjectTab:
     """A tab on an object's detail page; `name` is the URL's `tab` parameter.
 
     Unless `past` is set, the tab is hidden while a recorded moment is shown.
@@ -80,15 +80,15 @@ class Tab:
 
     name: str
     title: str
-    view: Callable[[Session, Subject], Awaitable[None]]
-    applies: Callable[[Subject], bool] = lambda _: True
+    view: Callable[[ViewSession, ShownObject], Awaitable[None]]
+    applies: Callable[[ShownObject], bool] = lambda _: True
     past: bool = False
-    allowed: Callable[[Session, Subject], Awaitable[bool]] | None = None
+    allowed: Callable[[ViewSession, ShownObject], Awaitable[bool]] | None = None
     """Whether the user has the rights for it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Action:
+class ObjectAction:
     """A button on an object's detail page, such as Scale; hidden while the past is shown.
 
     Attributes:
@@ -104,26 +104,28 @@ class Action:
 
     title: str
     icon: str
-    run: Callable[[Session, Subject], Coroutine[Any, Any, None]]
-    applies: Callable[[Subject], bool] = lambda _: True
+    run: Callable[[ViewSession, ShownObject], Coroutine[Any, Any, None]]
+    applies: Callable[[ShownObject], bool] = lambda _: True
     verb: str = "patch"
     subresource: str = ""
     danger: bool = False
-    allowed: Callable[[Session, Subject], Awaitable[bool]] | None = None
+    allowed: Callable[[ViewSession, ShownObject], Awaitable[bool]] | None = None
 
 
-async def permitted(things: Sequence[T], ask: Callable[[T], Awaitable[bool] | None]) -> list[T]:
+async def filter_permitted(
+    things: Sequence[T], ask: Callable[[T], Awaitable[bool] | None]
+) -> list[T]:
     """Return the `things` that the permission check `ask` does not deny.
 
     An item is kept if it has no check or the check fails: the API server then decides on use.
     """
 
-    async def answer(thing: T) -> bool:
+    async def is_permitted(thing: T) -> bool:
         with suppress(WherryError):
             asking = ask(thing)
             return asking is None or await asking
         return True
 
     async with asyncio.TaskGroup() as tasks:
-        answers = [tasks.create_task(answer(thing)) for thing in things]
+        answers = [tasks.create_task(is_permitted(thing)) for thing in things]
     return [thing for thing, given in zip(things, answers, strict=True) if given.result()]

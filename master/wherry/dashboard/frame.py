@@ -13,23 +13,23 @@ from nicegui import Client, ui
 from wherry.api.errors import NotFoundError, WherryError
 from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.dashboard import catalogue
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.extension import Page, permitted
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.extension import DashboardPage, filter_permitted
 from wherry.dashboard.navigation import Navigation
-from wherry.dashboard.place import ALL_NAMESPACES, Place, parse_place
-from wherry.dashboard.session import Session, contained, moment_of
-from wherry.dashboard.slider import Slider
-from wherry.dashboard.source import Query
+from wherry.dashboard.place import ALL_NAMESPACES, PageLocation, parse_location
+from wherry.dashboard.session import ViewSession, run_with_error_display, selected_time
+from wherry.dashboard.slider import TimeSlider
+from wherry.dashboard.source import ListQuery
 from wherry.dashboard.views.home import show_home
-from wherry.dashboard.views.kinds import show_kinds, title_of
+from wherry.dashboard.views.kinds import plural_title, show_kinds
 from wherry.dashboard.views.object import show_object
 from wherry.dashboard.views.table import show_kind
-from wherry.dashboard.widgets import Moment, box, icon, link, state, text
+from wherry.dashboard.widgets import LocalTimeLabel, box, icon, link, placeholder, text
 
 PAGES: Final = (
-    Page("/", "Home", "home", show_home, past=True),
+    DashboardPage("/", "Home", "home", show_home, past=True),
     *catalogue.PAGES,
-    Page("/kinds", "All kinds", "apps", show_kinds, "Cluster", past=True),
+    DashboardPage("/kinds", "All kinds", "apps", show_kinds, "Cluster", past=True),
 )
 _RIGHTS_EVERY_S: Final = 5.0
 _REFUSED: Final = (
@@ -38,68 +38,70 @@ _REFUSED: Final = (
 )
 
 
-class Frame:
+class BrowserTabLayout:
     """The layout of one browser tab: draws the navigation, and runs the view that the URL names."""
 
-    def __init__(self, cluster: Cluster, client: Client, url: str, visit: int) -> None:
-        self.place = parse_place(url)
+    def __init__(self, cluster: ClusterConnection, client: Client, url: str, visit: int) -> None:
+        self.place = parse_location(url)
         self._visit = visit
         self._cluster = cluster
         self._client = client
         self._moved = asyncio.Event()
-        self._pages: Sequence[Page] = [
+        self._pages: Sequence[DashboardPage] = [
             page for page in PAGES if page.offered(cluster) and not page.allowed
         ]
         self._allowed: set[Kind] = set()
         self._namespaces: Sequence[str] = ()
 
-    def go(self, url: str) -> None:
-        self._tell(parse_place(url), replace=False)
+    def navigate(self, url: str) -> None:
+        self._send_url_to_browser(parse_location(url), replace=False)
 
-    def remember(self, place: Place) -> None:
+    def replace_url(self, place: PageLocation) -> None:
         self.place = place
-        self._tell(place, replace=True)
+        self._send_url_to_browser(place, replace=True)
 
-    def _tell(self, place: Place, *, replace: bool) -> None:
+    def _send_url_to_browser(self, place: PageLocation, *, replace: bool) -> None:
         arguments = json.dumps([place.url, replace, self._visit])
         self._client.run_javascript(f"wherry.obey(...{arguments})")
 
-    def arrived(self, url: str, visit: int) -> None:
+    def on_navigation(self, url: str, visit: int) -> None:
         """Switch to the view of `url`; `visit` is the browser's count of its navigations."""
-        self.place, self._visit = parse_place(url), visit
+        self.place, self._visit = parse_location(url), visit
         self._moved.set()
 
     async def run(self) -> None:
         """Draw the layout, then run the current URL's view, replacing it at each navigation."""
-        namespace = self.place.query.get("ns") or await self._first_namespace()
-        self._allowed = await self._cluster.listable(self.place.changed(ns=namespace).namespace)
+        namespace = self.place.query.get("ns") or await self._initial_namespace()
+        self._allowed = await self._cluster.listable_kinds(
+            self.place.with_query(ns=namespace).namespace
+        )
         with box("w-app"):
             navigation = Navigation(self._cluster)
             with box("w-notices"):
                 away, past = box(role="alert"), box(role="status")
             main = box("w-main", "main", tabindex=-1)
-            slider = Slider(self._cluster)
+            slider = TimeSlider(self._cluster)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(slider.run())
-            tasks.create_task(self._report_trouble(away))
+            tasks.create_task(self._show_connection_problems(away))
             while True:
                 self._moved.clear()
                 namespace = self.place.query.get("ns") or namespace
                 if "ns" not in self.place.query:
-                    self.remember(self.place.changed(ns=namespace))
-                self._announce_moment(past, slider)
+                    self.replace_url(self.place.with_query(ns=namespace))
+                self._show_past_time_notice(past, slider)
                 navigation.update(self.place, self._pages, self._allowed, self._namespaces)
                 with main.clear():
                     view = box("w-view")
                 async with asyncio.TaskGroup() as shown:
-                    running = [shown.create_task(contained(view, self._view))]
-                    running.append(shown.create_task(self._keep_current(navigation, shown)))
+                    running = [shown.create_task(run_with_error_display(view, self._run_view))]
+                    running.append(shown.create_task(self._refresh_navigation(navigation, shown)))
                     await self._moved.wait()
                     # Python 3.11 loses a cancellation that meets an error in a TaskGroup.
                     while running := [task for task in running if task.cancel()]:
                         await asyncio.wait(running, timeout=2)
 
-    async def _first_namespace(self) -> str:
+    async def _initial_namespace(self) -> str:
         """Return the namespace to select at first: that of the kubeconfig's context.
 
         If that is `default` and the user may list pods everywhere, return `*` for all namespaces.
@@ -109,27 +111,27 @@ class Frame:
             if (
                 own == "default"
                 and not self._cluster.trouble
-                and await self._cluster.may("list", POD)
+                and await self._cluster.is_allowed("list", POD)
             ):
                 return ALL_NAMESPACES
         return own
 
-    def _announce_moment(self, notice: ui.element, slider: Slider) -> None:
+    def _show_past_time_notice(self, notice: ui.element, slider: TimeSlider) -> None:
         at = None
         with suppress(WherryError):  # the view says what is wrong with it
-            at = moment_of(self.place)
-        slider.follow(at, self.place.namespace)
+            at = selected_time(self.place)
+        slider.set_position(at, self.place.namespace)
         with notice.clear():
             if at is not None:
                 with box("w-notice w-past"):
                     icon("history")
                     with box("w-grow"):
                         text("The cluster as it was at ")
-                        Moment(at)
+                        LocalTimeLabel(at)
                         text(". Read-only.")
-                    link("Back to now", self.place.changed(at="").url)
+                    link("Back to now", self.place.with_query(at="").url)
 
-    async def _report_trouble(self, notice: ui.element) -> None:
+    async def _show_connection_problems(self, notice: ui.element) -> None:
         shown = ""
         while True:
             if self._cluster.trouble != shown:
@@ -148,55 +150,55 @@ class Frame:
                                 )
             await asyncio.sleep(0.5)
 
-    async def _keep_current(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:
+    async def _refresh_navigation(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:
         """Refresh the navigation every few seconds with the user's rights and the namespaces."""
         while True:
             while self._cluster.trouble:  # noqa: ASYNC110  # what was read last stays
                 await asyncio.sleep(1)
-            self._allowed = await self._cluster.listable(self.place.namespace)
+            self._allowed = await self._cluster.listable_kinds(self.place.namespace)
             names = {self._cluster.api.config.namespace, self.place.namespace} - {""}
             with suppress(WherryError):
-                session = Session(self._cluster, self, tasks)
+                session = ViewSession(self._cluster, self, tasks)
                 offered = [page for page in PAGES if page.offered(self._cluster)]
-                self._pages = await permitted(offered, partial(_allowed, session))
-                items = await session.source.items(Query(NAMESPACE))
+                self._pages = await filter_permitted(offered, partial(_is_page_allowed, session))
+                items = await session.source.list_items(ListQuery(NAMESPACE))
                 names = {orjson.loads(item)["metadata"]["name"] for item in items}
             self._namespaces = sorted(names)
             navigation.update(self.place, self._pages, self._allowed, self._namespaces)
             await asyncio.sleep(_RIGHTS_EVERY_S)
 
-    async def _view(self) -> None:
+    async def _run_view(self) -> None:
         """Run the current URL's view and the tasks that it spawns, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            await self._draw(Session(self._cluster, self, tasks))
+            await self._draw_view(ViewSession(self._cluster, self, tasks))
             await asyncio.Future()
 
-    async def _draw(self, session: Session) -> None:
+    async def _draw_view(self, session: ViewSession) -> None:
         page = next((page for page in PAGES if page.path == self.place.path), None)
         if session.at is not None and not self._cluster.span:
-            state("history_toggle_off", "This cluster keeps no history")
+            placeholder("history_toggle_off", "This cluster keeps no history")
         elif page and session.at is not None and not page.past:
-            state(
+            placeholder(
                 "history", f"{page.title} exists only in the present", "Go back to now to use it."
             )
         elif page:
             ui.page_title(f"{page.title} · Wherry")
             await page.view(session)
         else:
-            await self._draw_kind(session, *self.place.parts)
+            await self._draw_kind(session, *self.place.path_segments)
 
-    async def _draw_kind(self, session: Session, word: str, *rest: str) -> None:
+    async def _draw_kind(self, session: ViewSession, word: str, *rest: str) -> None:
         if word not in self._cluster.kinds:  # it may have been defined a moment ago
-            await self._cluster.discover()
+            await self._cluster.refresh_discovery()
         kind = self._cluster.kinds.get(word)
         if kind is None or len(rest) not in (0, 1 + kind.namespaced):
             raise NotFoundError(f"There is no page or kind {'/'.join((word, *rest))}")
-        ui.page_title(f"{rest[-1] if rest else title_of(kind)} · Wherry")
+        ui.page_title(f"{rest[-1] if rest else plural_title(kind)} · Wherry")
         if rest:
             await show_object(session, kind, rest[-1], rest[0] if kind.namespaced else "")
         else:
             await show_kind(session, kind)
 
 
-def _allowed(session: Session, page: Page) -> Awaitable[bool] | None:
+def _is_page_allowed(session: ViewSession, page: DashboardPage) -> Awaitable[bool] | None:
     return page.allowed(session) if page.allowed else None

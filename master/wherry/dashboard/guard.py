@@ -55,11 +55,11 @@ def _loopback_host(scope: Scope) -> str:
     return hosts[0] if len(hosts) == 1 and _LOOPBACK.fullmatch(hosts[0]) else ""
 
 
-def _same(given: str, secret: str) -> bool:
+def _matches_secret(given: str, secret: str) -> bool:
     return bool(secret) and hmac.compare_digest(given.encode(), secret.encode())
 
 
-class Guard:
+class AccessMiddleware:
     """ASGI middleware that lets only the user's own browser in, and adds security headers.
 
     Attributes:
@@ -79,10 +79,10 @@ class Guard:
             await self._app(scope, receive, send)
             return
         query = dict(parse_qsl(scope["query_string"].decode("latin-1")))
-        refusal = self._refusal(scope, query)
+        refusal = self._why_denied(scope, query)
         # NiceGUI would write X-Forwarded-Prefix into the page's URLs.
         scope["headers"] = [h for h in scope["headers"] if not h[0].startswith(b"x-forwarded-")]
-        confined = self._confined(send, _loopback_host(scope) or self._host)
+        confined = self._with_security_headers(send, _loopback_host(scope) or self._host)
         if scope["type"] == "websocket":
             await (
                 send({"type": "websocket.close"}) if refusal else self._app(scope, receive, send)
@@ -90,11 +90,11 @@ class Guard:
         elif refusal:
             await PlainTextResponse(f"{refusal}\n", 403)(scope, receive, confined)
         elif scope["path"] == KEY_PATH:
-            await self._key_for(query)(scope, receive, confined)
+            await self._access_key_response(query)(scope, receive, confined)
         else:
             await self._app(scope, receive, confined)
 
-    def _refusal(self, scope: Scope, query: Mapping[str, str]) -> str:
+    def _why_denied(self, scope: Scope, query: Mapping[str, str]) -> str:
         headers = Headers(scope=scope)
         if not (host := _loopback_host(scope)):
             return (
@@ -106,27 +106,27 @@ class Guard:
         if foreign and headers.get("sec-fetch-dest") != "document":  # a link may lead here
             return "The dashboard accepts requests only from its own page"
         carries_data = scope["type"] == "websocket" or scope["path"].startswith(SOCKET_PATH)
-        if carries_data and not _same(query.get("key", ""), self.key):
+        if carries_data and not _matches_secret(query.get("key", ""), self.key):
             return "The key is missing: open the URL that 'wherry dashboard' printed"
         return ""
 
-    def _key_for(self, query: Mapping[str, str]) -> PlainTextResponse:
+    def _access_key_response(self, query: Mapping[str, str]) -> PlainTextResponse:
         """Respond with the access key if `query` has that key or the one-time code, else "".
 
         A page whose key is that of an earlier process learns it here, and says so.
         """
-        bought = _same(query.get("code", ""), self.code)
+        bought = _matches_secret(query.get("code", ""), self.code)
         if bought:
             self.code = ""
-        known = bought or _same(query.get("key", ""), self.key)
+        known = bought or _matches_secret(query.get("key", ""), self.key)
         return PlainTextResponse(self.key if known else "", headers={"Cache-Control": "no-store"})
 
-    def _confined(self, send: Send, host: str) -> Send:
+    def _with_security_headers(self, send: Send, host: str) -> Send:
         """Wrap ASGI's `send` to add security headers, and the CSP nonce to the page's scripts."""
         nonce = secrets.token_urlsafe(16)
         page: bytearray | None = None
 
-        async def confined(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             nonlocal page
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
@@ -144,4 +144,4 @@ class Guard:
                 )
             await send(message)
 
-        return confined
+        return send_with_headers

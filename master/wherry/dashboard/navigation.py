@@ -7,10 +7,10 @@ from urllib.parse import urlsplit
 from nicegui import ui
 
 from wherry.api.kinds import Kind
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.extension import Page
-from wherry.dashboard.place import ALL_NAMESPACES, Place, object_path
-from wherry.dashboard.views.kinds import is_custom, title_of
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.place import ALL_NAMESPACES, PageLocation, object_path
+from wherry.dashboard.views.kinds import is_custom, plural_title
 from wherry.dashboard.widgets import box, icon, text
 
 _GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -49,70 +49,86 @@ Entry = tuple[str, str, str]
 """Path, title and icon."""
 
 
-class Picker(ui.element, component="static/picker.js"):
+class SearchDropdown(ui.element, component="static/picker.js"):
     """A searchable drop-down in the top bar, for choosing a namespace, page or kind."""
 
 
 class Navigation:
     """Draws bar and navigation; `update` makes them fit a URL and the user's rights."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterConnection) -> None:
         self._cluster = cluster
         self._entries: dict[str, list[Entry]] = {}
         self._links: dict[str, ui.element] = {}
         with box("w-bar", "header"):
             text("Skip to the content", "w-button w-skip", "button")
-            _symbol("menu", "Navigation", "w-menu")
+            _icon_button("menu", "Navigation", "w-menu")
             self._brand = text("Wherry", "w-brand", "a", href="/", data_key="h")
-            self._namespaces = Picker().classes("w-namespaces")
+            self._namespaces = SearchDropdown().classes("w-namespaces")
             self._namespaces.props.update(items=[], label="", namespaces=True)
             self._namespaces.props.update(symbol="folder", hint="Namespace", shortcut="n")
-            self._places = Picker().classes("w-places")
+            self._places = SearchDropdown().classes("w-places")
             self._places.props.update(items=[], label="Go to…")
             self._places.props.update(symbol="search", hint="Page or kind", shortcut="g")
             box("w-grow")
             self._context = text("", "w-context", title="The kubeconfig's context")
             self._who = text("", "w-muted w-who w-wide")
-            _symbol("keyboard", "Keys", "w-help w-wide").props["data-key"] = "?"
-            _symbol("contrast", "Light or dark", "w-theme")
-            _keys()
+            _icon_button("keyboard", "Keys", "w-help w-wide").props["data-key"] = "?"
+            _icon_button("contrast", "Light or dark", "w-theme")
+            _draw_shortcuts_dialog()
         self._nav = box("w-nav", "nav", aria_label="Main")
         box("w-shade")
 
     def update(
-        self, place: Place, pages: Sequence[Page], allowed: set[Kind], namespaces: Sequence[str]
+        self,
+        place: PageLocation,
+        pages: Sequence[DashboardPage],
+        allowed: set[Kind],
+        namespaces: Sequence[str],
     ) -> None:
         """Refresh links, menus and the highlight for the URL `place` and the `allowed` kinds."""
         cluster, chosen = self._cluster, place.query.get("ns", ALL_NAMESPACES)
-        if (entries := self._grouped(pages, allowed)) != self._entries:
+        if (entries := self._entries_by_group(pages, allowed)) != self._entries:
             self._entries = entries
             with self._nav.clear():
-                self._links = dict(self._draw())
+                self._links = dict(self._draw_links())
         own = place.path if place.path in self._links else "/" + place.path.split("/")[1]
         current = own if own in self._links else "/kinds"
         for path, link in self._links.items():
-            _set(
+            _update_props(
                 link,
-                {"href": place.to(path).url, "aria-current": "page" if path == current else None},
+                {
+                    "href": place.with_path(path).url,
+                    "aria-current": "page" if path == current else None,
+                },
             )
-        _set(self._brand, {"href": place.to("/").url})
+        _update_props(self._brand, {"href": place.with_path("/").url})
         items = [("All namespaces", "", "", ALL_NAMESPACES), *((n, "", "", n) for n in namespaces)]
         label = "All namespaces" if chosen == ALL_NAMESPACES else chosen
-        _set(self._namespaces, {"items": items, "label": label})
-        items = [(page.title, "", "", place.to(page.path).url) for page in pages]
+        _update_props(self._namespaces, {"items": items, "label": label})
+        items = [(page.title, "", "", place.with_path(page.path).url) for page in pages]
         for kind in cluster.kinds.values():
             names = " ".join(sorted(cluster.short_names[kind]))
-            items.append((title_of(kind), kind.api_version, names, place.to(object_path(kind)).url))
-        _set(self._places, {"items": items})
+            items.append(
+                (
+                    plural_title(kind),
+                    kind.api_version,
+                    names,
+                    place.with_path(object_path(kind)).url,
+                )
+            )
+        _update_props(self._places, {"items": items})
         server = urlsplit(cluster.api.config.server).netloc.rpartition("@")[2]
         self._context.text = cluster.api.config.context
         self._who.text = " · ".join(filter(None, (cluster.user, server, cluster.version)))
 
-    def _grouped(self, pages: Sequence[Page], allowed: set[Kind]) -> dict[str, list[Entry]]:
+    def _entries_by_group(
+        self, pages: Sequence[DashboardPage], allowed: set[Kind]
+    ) -> dict[str, list[Entry]]:
         kinds = self._cluster.kinds
         grouped = {
             group: [
-                (object_path(kinds[name]), title_of(kinds[name]), symbol)
+                (object_path(kinds[name]), plural_title(kinds[name]), symbol)
                 for name, symbol in members.items()
                 if kinds.get(name) in allowed
             ]
@@ -122,10 +138,10 @@ class Navigation:
             grouped.setdefault(page.group, []).append((page.path, page.title, page.icon))
         custom = sorted(filter(is_custom, allowed), key=lambda kind: (kind.kind, kind.group))
         if len(custom) <= _MAX_CUSTOM:
-            grouped["Custom"] = [(object_path(k), title_of(k), "extension") for k in custom]
+            grouped["Custom"] = [(object_path(k), plural_title(k), "extension") for k in custom]
         return grouped
 
-    def _draw(self) -> Iterator[tuple[str, ui.element]]:
+    def _draw_links(self) -> Iterator[tuple[str, ui.element]]:
         for group, entries in self._entries.items():
             if group and entries:
                 text(group, "w-nav-group", "div")
@@ -136,19 +152,19 @@ class Navigation:
                 yield path, link
 
 
-def _set(element: ui.element, props: Mapping[str, object]) -> None:
+def _update_props(element: ui.element, props: Mapping[str, object]) -> None:
     """Update an element's props only if one differs, since NiceGUI would resend them anyway."""
     if any(element.props.get(name) != value for name, value in props.items()):
         element.props.update(props)
 
 
-def _symbol(name: str, title: str, classes: str) -> ui.element:
+def _icon_button(name: str, title: str, classes: str) -> ui.element:
     with box(f"w-button w-quiet {classes}", "button", title=title, aria_label=title) as element:
         icon(name)
     return element
 
 
-def _keys() -> None:
+def _draw_shortcuts_dialog() -> None:
     with box("w-dialog w-keys", "dialog", aria_label="Keys"), box("w-card-body"):
         text("Keys", tag="h2")
         with box("w-facts", "dl"):

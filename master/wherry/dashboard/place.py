@@ -20,14 +20,14 @@ _KEPT: Final = ("ns", "at")
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class PageLocation:
     """A URL of the dashboard: its path, quoted, and its query."""
 
     path: str = "/"
     query: Mapping[str, str] = field(default_factory=dict)
 
     @property
-    def parts(self) -> list[str]:
+    def path_segments(self) -> list[str]:
         """The segments of the path, unquoted."""
         return [unquote(part) for part in self.path.split("/") if part]
 
@@ -42,23 +42,25 @@ class Place:
         """The path with the query."""
         return f"{self.path}?{urlencode(self.query, safe='*:')}" if self.query else self.path
 
-    def changed(self, **query: str) -> "Place":
+    def with_query(self, **query: str) -> "PageLocation":
         """Return this URL with the given query parameters set; a value of "" removes one."""
-        return Place(self.path, {k: v for k, v in {**self.query, **query}.items() if v})
+        return PageLocation(self.path, {k: v for k, v in {**self.query, **query}.items() if v})
 
-    def to(self, path: str, **query: str) -> "Place":
+    def with_path(self, path: str, **query: str) -> "PageLocation":
         """Return the URL for `path`, keeping only the `ns` and `at` parameters, plus `query`."""
-        return Place(path, {k: v for k, v in self.query.items() if k in _KEPT}).changed(**query)
+        return PageLocation(path, {k: v for k, v in self.query.items() if k in _KEPT}).with_query(
+            **query
+        )
 
 
-def parse_place(url: str) -> Place:
+def parse_location(url: str) -> PageLocation:
     """Parse a dashboard URL's path and query.
 
     The resulting path starts with a single slash, so it cannot name another host.
     """
     path, _, query = url.partition("?")
     parts = (quote(unquote(part), safe="") for part in path.split("/") if part)
-    return Place("/" + "/".join(parts), dict(parse_qsl(query)))
+    return PageLocation("/" + "/".join(parts), dict(parse_qsl(query)))
 
 
 def object_path(kind: Kind, name: str = "", namespace: str = "") -> str:

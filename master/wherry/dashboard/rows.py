@@ -40,7 +40,7 @@ class Column(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ObjectRow:
     """One object's row in a dashboard table: its metadata, cells and health colour."""
 
     meta: Mapping[str, Any]
@@ -61,7 +61,7 @@ class Row:
 _PLAIN_COLUMNS: Final = (Column("Name"), Column("Age", age=True))
 
 
-def columns_of(document: Mapping[str, Any]) -> Sequence[Column]:
+def parse_columns(document: Mapping[str, Any]) -> Sequence[Column]:
     """Return the columns of a Table response; none for a watch's later events, which omit them.
 
     Any other document, as from an aggregated API without Tables, gets Name and Age.
@@ -74,7 +74,9 @@ def columns_of(document: Mapping[str, Any]) -> Sequence[Column]:
     )
 
 
-def rows_of(document: Mapping[str, Any], columns: Sequence[Column], now: float) -> Iterator[Row]:
+def parse_rows(
+    document: Mapping[str, Any], columns: Sequence[Column], now: float
+) -> Iterator[ObjectRow]:
     """Yield dashboard rows from a Table response, or else from a plain list or object."""
     if document.get("kind") == "Table":
         found = [
@@ -86,22 +88,25 @@ def rows_of(document: Mapping[str, Any], columns: Sequence[Column], now: float) 
         found = [(obj["metadata"], [obj["metadata"].get("name"), ""]) for obj in objects]
     names = [column.name for column in columns]
     for meta, values in found:
-        texts = [_text(value) for value in values] + [""] * (len(columns) - len(values))
+        texts = [_cell_text(value) for value in values] + [""] * (len(columns) - len(values))
         cells = [
-            _cell(column, text, meta, now) for column, text in zip(columns, texts, strict=False)
+            _build_cell(column, text, meta, now)
+            for column, text in zip(columns, texts, strict=False)
         ]
-        tone = tone_of(dict(zip(names, texts, strict=False)))
-        yield Row(meta, cells, "waiting" if meta.get("deletionTimestamp") else tone)
+        tone = health_tone(dict(zip(names, texts, strict=False)))
+        yield ObjectRow(meta, cells, "waiting" if meta.get("deletionTimestamp") else tone)
 
 
-def _text(value: object) -> str:
+def _cell_text(value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     return "" if value is None else str(value)
 
 
-def _cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cell:
-    if column.name in ("Age", "Created At") and (created := epoch_s(meta.get("creationTimestamp"))):
+def _build_cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cell:
+    if column.name in ("Age", "Created At") and (
+        created := parse_epoch_s(meta.get("creationTimestamp"))
+    ):
         return ("", created, "" if column.name == "Age" else " ago")
     pattern = _AGE if column.age else _RESTARTS if column.name == "Restarts" else None
     if pattern and (age := pattern.fullmatch(text)):
@@ -110,14 +115,14 @@ def _cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cel
     return text
 
 
-def epoch_s(time: object) -> float | None:
+def parse_epoch_s(time: object) -> float | None:
     """Parse an RFC 3339 timestamp into epoch seconds; None if it is missing or malformed."""
     with suppress(ValueError):
         return parse_time(time) if isinstance(time, str) else None
     return None
 
 
-def tone_of(cells: Mapping[str, str]) -> Tone:
+def health_tone(cells: Mapping[str, str]) -> Tone:
     """Return a row's health colour, judged by `kubectl get` columns such as Status and Ready."""
     status, ready = cells.get("Status") or cells.get("Phase", ""), cells.get("Ready", "")
     if _BROKEN.search(status):
@@ -131,7 +136,7 @@ def tone_of(cells: Mapping[str, str]) -> Tone:
     return "fine" if status in _FINE or ready == "True" else "plain"
 
 
-def summary_of(row: Row, columns: Sequence[Column]) -> str:
+def summarize_row(row: ObjectRow, columns: Sequence[Column]) -> str:
     """Return a row's state in a few words, such as `Running, 1/1 ready`."""
     cells = {
         c.name: cell for c, cell in zip(columns, row.cells, strict=True) if isinstance(cell, str)

@@ -15,9 +15,9 @@ from wherry.client.clock import SystemClock
 from wherry.client.interactive.failover import follow_masters
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.frame import Frame
-from wherry.dashboard.guard import Guard
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.frame import BrowserTabLayout
+from wherry.dashboard.guard import AccessMiddleware
 
 Visits = asyncio.Queue[tuple[str, int] | None]
 STATIC: Final = Path(__file__).with_name("static")
@@ -35,7 +35,7 @@ async def serve(
 
     Args:
         load: Reads the kubeconfig.
-        flags: See `Cluster.flags`.
+        flags: See `ClusterConnection.flags`.
         listener: Listens on loopback.
         ready: Is called with the URL to print, and with one that works once.
 
@@ -43,10 +43,10 @@ async def serve(
         WherryError: the cluster cannot be read at the start.
     """
     async with RestApi(load(), user_agent="wherry-dashboard") as api:
-        cluster = Cluster(api, SystemClock(), flags)
+        cluster = ClusterConnection(api, SystemClock(), flags)
         await cluster.connect()
         host = "{}:{}".format(*listener.getsockname())
-        guard = Guard(_application(cluster), host)
+        guard = AccessMiddleware(_build_application(cluster), host)
         config = uvicorn.Config(
             guard,
             log_config=None,
@@ -65,7 +65,7 @@ async def serve(
             await uvicorn.Server(config).serve([listener])
 
 
-def _application(cluster: Cluster) -> FastAPI:
+def _build_application(cluster: ClusterConnection) -> FastAPI:
     app.add_static_files("/_wherry/static", STATIC, max_cache_age=0)
     app.config.socket_io_js_transports = ["websocket"]
     app.config.quasar_config["brand"] = {}
@@ -76,7 +76,7 @@ def _application(cluster: Cluster) -> FastAPI:
     ui.add_body_html('<script defer src="/_wherry/static/boot.js"></script>', shared=True)
 
     @ui.page("/{_path:path}")
-    async def page(client: Client, _path: str) -> None:
+    async def serve_page(client: Client, _path: str) -> None:
         """Serve the empty HTML page; content follows over the authenticated WebSocket."""
         urls: Visits = asyncio.Queue()
         ui.on("place", lambda event: urls.put_nowait((event.args[0], event.args[1])))
@@ -84,7 +84,7 @@ def _application(cluster: Cluster) -> FastAPI:
         client.on_delete(lambda: urls.put_nowait(None))
         await client.connected()
         if first := await urls.get():
-            await _run_frame(Frame(cluster, client, *first), client, urls)
+            await _run_frame(BrowserTabLayout(cluster, client, *first), client, urls)
 
     outer = FastAPI(openapi_url=None)
     ui.run_with(
@@ -101,8 +101,8 @@ def _application(cluster: Cluster) -> FastAPI:
     return outer
 
 
-async def _run_frame(frame: Frame, client: Client, urls: Visits) -> None:
-    """Run a browser tab's `Frame`, and pass it each URL from the queue `urls` until a None."""
+async def _run_frame(frame: BrowserTabLayout, client: Client, urls: Visits) -> None:
+    """Run a browser tab's `BrowserTabLayout`, and pass it each URL from the queue `urls` until a None."""
 
     async def run() -> None:
         with client:
@@ -111,5 +111,5 @@ async def _run_frame(frame: Frame, client: Client, urls: Visits) -> None:
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(run())
         while visit := await urls.get():
-            frame.arrived(*visit)
+            frame.on_navigation(*visit)
         running.cancel()

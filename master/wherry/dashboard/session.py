@@ -1,4 +1,4 @@
-"""`Session`: the context of a dashboard view, with its URL, cluster reads and task group."""
+"""`ViewSession`: the context of a dashboard view, with its URL, cluster reads and task group."""
 
 import asyncio
 import logging
@@ -19,10 +19,10 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.place import Place, object_path
-from wherry.dashboard.source import PASSING, Query, Source, checked
-from wherry.dashboard.widgets import box, failure, toast
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.place import PageLocation, object_path
+from wherry.dashboard.source import PASSING, ListQuery, ObjectSource, validate_path_segment
+from wherry.dashboard.widgets import box, error_placeholder, toast
 from wherry.explain.reader import CachedReader
 from wherry.explain.reader import Source as Evidence
 
@@ -31,21 +31,21 @@ log = logging.getLogger(__name__)
 _BUG: Final = "This is a bug in the dashboard; its terminal has the details."
 
 
-class Window(Protocol):
+class BrowserTab(Protocol):
     """The browser tab as a view sees it: the current URL, and two ways to change it."""
 
-    place: Place
+    place: PageLocation
 
-    def go(self, url: str) -> None:
+    def navigate(self, url: str) -> None:
         """Navigate to `url`, as a click on a link does."""
         ...
 
-    def remember(self, place: Place) -> None:
+    def replace_url(self, place: PageLocation) -> None:
         """Replace the browser's URL with `place`, without redrawing the view."""
         ...
 
 
-class Session:
+class ViewSession:
     """The context of one dashboard view in one browser tab: its URL, reads and tasks.
 
     Attributes:
@@ -53,17 +53,19 @@ class Session:
         api: The client. It reads and writes the present, whatever `at` says.
         at: The chosen moment in epoch seconds; None for the present.
         namespace: The chosen namespace; "" for all.
-        source: Reads the chosen moment, as `get`, `list`, `follow` and `read` do.
+        source: Reads the chosen moment, as `get`, `list`, `list_and_watch` and `read` do.
     """
 
-    def __init__(self, cluster: Cluster, window: Window, tasks: asyncio.TaskGroup) -> None:
+    def __init__(
+        self, cluster: ClusterConnection, window: BrowserTab, tasks: asyncio.TaskGroup
+    ) -> None:
         self.cluster = cluster
         self.api = cluster.api
         self._window = window
         self._tasks = tasks
-        self.at = moment_of(window.place)
-        self.namespace = checked(window.place.namespace)
-        self.source = Source(cluster, self.at)
+        self.at = selected_time(window.place)
+        self.namespace = validate_path_segment(window.place.namespace)
+        self.source = ObjectSource(cluster, self.at)
 
     @property
     def now(self) -> float:
@@ -73,25 +75,25 @@ class Session:
     # The URL
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PageLocation:
         """The browser tab's current URL; `place.query` has its parameters."""
         return self._window.place
 
-    def url(self, path: str, **query: str) -> str:
+    def page_url(self, path: str, **query: str) -> str:
         """Return a link to the page `path` that keeps the chosen namespace and moment."""
-        return self.place.to(path, **query).url
+        return self.place.with_path(path, **query).url
 
-    def url_of(self, kind: Kind, name: str = "", namespace: str = "", **query: str) -> str:
+    def object_url(self, kind: Kind, name: str = "", namespace: str = "", **query: str) -> str:
         """Return the URL of an object; without a name, that of the kind's table."""
-        return self.url(object_path(kind, name, namespace), **query)
+        return self.page_url(object_path(kind, name, namespace), **query)
 
-    def go(self, url: str) -> None:
+    def navigate(self, url: str) -> None:
         """Navigate the browser tab to `url`, which cancels the current view."""
-        self._window.go(url)
+        self._window.navigate(url)
 
-    def remember(self, **query: str) -> None:
+    def set_url_parameters(self, **query: str) -> None:
         """Write parameters into the URL, so that a reload or a link finds them; "" removes one."""
-        self._window.remember(self.place.changed(**query))
+        self._window.replace_url(self.place.with_query(**query))
 
     # Tasks
 
@@ -113,12 +115,12 @@ class Session:
         task.add_done_callback(lambda _: work.close())  # it may be cancelled before its first step
         return task
 
-    def part(
+    def spawn_subview(
         self, view: Callable[[], Awaitable[object]], classes: str = "w-part"
     ) -> asyncio.Task[None]:
         """Run `view` concurrently in a new UI container, which also shows its error if it fails."""
         with box(classes) as place:
-            return self.spawn(contained(place, view))
+            return self.spawn(run_with_error_display(place, view))
 
     # Reading
 
@@ -131,11 +133,11 @@ class Session:
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> Sequence[Json]:
         """List the objects of `kind` in `namespace` ("": all), as of the moment shown."""
-        items = await self.source.items(Query(kind, namespace, labels, fields))
+        items = await self.source.list_items(ListQuery(kind, namespace, labels, fields))
         head = {"apiVersion": kind.api_version, "kind": kind.kind}
         return [head | orjson.loads(item) for item in items]
 
-    async def follow(
+    async def list_and_watch(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> AsyncGenerator[Sequence[Json], None]:
         """List and watch `kind`, and yield the full sorted list after each batch of changes.
@@ -144,7 +146,9 @@ class Session:
         """
         known: dict[tuple[str, str], Json] = {}
         head = {"apiVersion": kind.api_version, "kind": kind.kind}
-        async with aclosing(self.source.changes(Query(kind, namespace, labels, fields))) as changes:
+        async with aclosing(
+            self.source.list_and_watch(ListQuery(kind, namespace, labels, fields))
+        ) as changes:
             async for change in changes:
                 if change.reset:
                     known.clear()
@@ -181,7 +185,7 @@ class Session:
                 if found != last:
                     yield (last := found)
 
-    async def read(
+    async def run_explainer(
         self,
         explain: Callable[[CachedReader], T],
         *,
@@ -189,7 +193,7 @@ class Session:
         without: Iterable[Evidence] = (),
     ) -> T:
         """Run `explain`, a blocking `wherry why` function, in a thread; return its result."""
-        kind = _Present if self.at is None else _Blocking
+        kind = _LiveBlockingReader if self.at is None else _BlockingReader
         reader = kind(self.source, self.now, asyncio.get_running_loop())
         try:
             return await asyncio.to_thread(
@@ -198,14 +202,14 @@ class Session:
         finally:
             reader.wanted = False
 
-    async def may(
+    async def is_allowed(
         self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
     ) -> bool:
         """Ask the API server whether the user has a right, as `kubectl auth can-i` does."""
-        return await self.cluster.may(verb, kind, namespace, subresource, name)
+        return await self.cluster.is_allowed(verb, kind, namespace, subresource, name)
 
 
-async def contained(place: ui.element, view: Callable[[], Awaitable[object]]) -> None:
+async def run_with_error_display(place: ui.element, view: Callable[[], Awaitable[object]]) -> None:
     """Run `view` in the element `place`; show any error there, and retry a transient one."""
     while True:
         error: BaseException | None = None
@@ -222,14 +226,14 @@ async def contained(place: ui.element, view: Callable[[], Awaitable[object]]) ->
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]
         with place.clear():
-            failure(error if isinstance(error, WherryError) else InternalError(_BUG))
+            error_placeholder(error if isinstance(error, WherryError) else InternalError(_BUG))
         if not isinstance(error, PASSING):
             return
         await asyncio.sleep(2)
         place.clear()
 
 
-def moment_of(place: Place) -> float | None:
+def selected_time(place: PageLocation) -> float | None:
     """Return the URL's `at` parameter in epoch seconds, or None if it shows the present.
 
     Raises:
@@ -245,24 +249,26 @@ def moment_of(place: Place) -> float | None:
         ) from error
 
 
-class _Blocking:
+class _BlockingReader:
     """A blocking `explain` `Reader` for a worker thread; its requests run on the event loop."""
 
     is_past = True
 
-    def __init__(self, source: Source, now: float, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, source: ObjectSource, now: float, loop: asyncio.AbstractEventLoop) -> None:
         self.now = now
         self.wanted = True
         self._source = source
         self._loop = loop
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        return self._wait(lambda: self._source.get(kind, name, namespace))
+        return self._call_on_loop(lambda: self._source.get(kind, name, namespace))
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        return self._wait(lambda: self._source.items(Query(kind, namespace, fields=fields)))
+        return self._call_on_loop(
+            lambda: self._source.list_items(ListQuery(kind, namespace, fields=fields))
+        )
 
-    def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
+    def _call_on_loop(self, call: Callable[[], Awaitable[T]]) -> T:
         if not self.wanted:  # a thread cannot be cancelled: it ends at its next read
             raise asyncio.CancelledError
 
@@ -275,10 +281,10 @@ class _Blocking:
         return asyncio.run_coroutine_threadsafe(read(), self._loop).result()
 
 
-class _Present(_Blocking):
+class _LiveBlockingReader(_BlockingReader):
     """A blocking `Reader` of the live cluster, which can also fetch logs, sockets and history."""
 
     is_past = False
 
     def request(self, method: str, path: str) -> bytes:
-        return self._wait(lambda: self._source.request(method, path))
+        return self._call_on_loop(lambda: self._source.request(method, path))

@@ -13,7 +13,7 @@ from wherry.api.errors import WherryError
 from wherry.api.history import Span, parse_moment
 from wherry.api.times import format_time
 from wherry.client import history
-from wherry.dashboard.cluster import PULSE_S, Cluster
+from wherry.dashboard.cluster import PULSE_S, ClusterConnection
 from wherry.dashboard.widgets import toast
 
 WINDOWS_S: Final = (900, 3600, 6 * 3600, 86400)
@@ -21,20 +21,20 @@ WINDOWS_S: Final = (900, 3600, 6 * 3600, 86400)
 _MAX_PAGES: Final = 5
 
 
-class Slider(ui.element, component="static/slider.js"):
+class TimeSlider(ui.element, component="static/slider.js"):
     """The time slider for viewing past cluster states; hidden if the server keeps no history."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterConnection) -> None:
         super().__init__()
         self._cluster = cluster
         self._namespace = ""
         self._stale = asyncio.Event()
         self.props.update(since=0, until=1, gaps=[], marks=[], at=None, window=WINDOWS_S[1])
         self.on("window", self._choose_window)
-        self.on("typed", self._go_to_typed)
-        self._show(cluster.span)
+        self.on("typed", self._go_to_typed_time)
+        self._show_span(cluster.span)
 
-    def follow(self, at: float | None, namespace: str) -> None:
+    def set_position(self, at: float | None, namespace: str) -> None:
         """Set the slider to the URL's time `at` and `namespace`; widen its range to reach `at`."""
         self.props["at"] = at
         back_s = 0.0 if at is None else self._cluster.now - at
@@ -56,19 +56,19 @@ class Slider(ui.element, component="static/slider.js"):
             if self._stale.is_set():
                 self._stale.clear()
                 marks, read_until = Counter(), 0.0
-            self._show(span := self._cluster.span)
+            self._show_span(span := self._cluster.span)
             if span is None or span.until <= read_until:
                 continue
             start = max(span.since, span.until - (self.props["window"] or span.until))
             with suppress(WherryError):
-                marks += await self._count(max(start, read_until), span.until)
+                marks += await self._count_changes(max(start, read_until), span.until)
                 read_until = span.until
             marks = Counter(
                 {second: count for second, count in marks.items() if second >= start - 1}
             )
             self.props["marks"] = sorted(marks.items())
 
-    async def _count(self, since: float, until: float) -> Counter[int]:
+    async def _count_changes(self, since: float, until: float) -> Counter[int]:
         """Count recorded changes by epoch second, going back from `until` for a few pages."""
         counted: Counter[int] = Counter()
         pages, length_s = _MAX_PAGES, 60.0
@@ -89,7 +89,7 @@ class Slider(ui.element, component="static/slider.js"):
             until, length_s = start, length_s * 4
         return counted
 
-    def _show(self, span: Span | None) -> None:
+    def _show_span(self, span: Span | None) -> None:
         self.visible = span is not None
         if span:
             gaps = [(gap.since, gap.until) for gap in span.gaps]
@@ -99,7 +99,7 @@ class Slider(ui.element, component="static/slider.js"):
         self.props["window"] = int(event.args)
         self._stale.set()
 
-    def _go_to_typed(self, event: GenericEventArguments) -> None:
+    def _go_to_typed_time(self, event: GenericEventArguments) -> None:
         typed, behind_utc_minutes = event.args
         zone = timezone(timedelta(minutes=-behind_utc_minutes))
         try:

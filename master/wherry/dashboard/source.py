@@ -26,8 +26,8 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.client.history import past_path
-from wherry.dashboard.cluster import Cluster
-from wherry.explain.rest_reader import bounded_request
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.explain.rest_reader import request_with_timeout
 
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 OBJECTS: Final = "application/json"
@@ -48,7 +48,7 @@ _CAUGHT_UP_BYTES: Final = 16 << 10
 
 
 @dataclass(frozen=True, slots=True)
-class Query:
+class ListQuery:
     """The parameters of a list or watch: kind, namespace ("" for all) and selectors.
 
     `accept` is the media type, `OBJECTS` or `TABLE`.
@@ -60,15 +60,15 @@ class Query:
     fields: str = ""
     accept: str = OBJECTS
 
-    def path(self, **more: object) -> str:
+    def api_path(self, **more: object) -> str:
         """Return the API path that lists these objects, with `more` as extra query parameters."""
         query = {"labelSelector": self.labels, "fieldSelector": self.fields, **more}
         given = urlencode({name: value for name, value in query.items() if value})
-        return f"{self.kind.path(_segment(self.namespace))}?{given}".removesuffix("?")
+        return f"{self.kind.path(_quote_segment(self.namespace))}?{given}".removesuffix("?")
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class ChangeBatch:
     """One page of a list, or a batch of watch events, as the API server sent them.
 
     With `reset`, all that came before is void. With `more`, the list goes on in the next change.
@@ -80,29 +80,29 @@ class Change:
     more: bool = False
 
 
-class _List(msgspec.Struct):
+class _RawList(msgspec.Struct):
     items: list[msgspec.Raw] | None = None
     metadata: Json = {}  # a Struct copies its default
 
 
-class Source:
+class ObjectSource:
     """Reads API objects, either current ones or, with `at`, those of a recorded past time."""
 
-    def __init__(self, cluster: Cluster, at: float | None) -> None:
+    def __init__(self, cluster: ClusterConnection, at: float | None) -> None:
         self._cluster = cluster
         self._at = at
 
     async def get(self, kind: Kind, name: str, namespace: str = "", accept: str = OBJECTS) -> bytes:
         """Get one object as raw JSON, or its Table if `accept` is `TABLE`."""
-        return await self._read(kind.path(_segment(namespace), _segment(name)), accept)
+        return await self._read(kind.path(_quote_segment(namespace), _quote_segment(name)), accept)
 
-    async def items(self, query: Query) -> Sequence[bytes]:
+    async def list_items(self, query: ListQuery) -> Sequence[bytes]:
         """List all pages as raw JSON objects; built-in kinds lack `apiVersion` and `kind`."""
         items: list[bytes] = []
         token = ""
         while True:
-            raw = await self._read(query.path(limit=_PAGE, **{"continue": token}), OBJECTS)
-            page = msgspec.json.decode(raw, type=_List)
+            raw = await self._read(query.api_path(limit=_PAGE, **{"continue": token}), OBJECTS)
+            page = msgspec.json.decode(raw, type=_RawList)
             items += map(bytes, page.items or ())
             if not (token := page.metadata.get("continue", "")):
                 return items
@@ -110,26 +110,26 @@ class Source:
     async def request(self, method: str, path: str) -> bytes:
         """Send a bounded raw request, such as for pod logs, on behalf of `wherry why`.
 
-        It always reads the present. See `wherry.explain.reader.Requester`.
+        It always reads the present. See `wherry.explain.reader.RawRequester`.
         """
-        return await bounded_request(self._cluster.api, method, path)
+        return await request_with_timeout(self._cluster.api, method, path)
 
     async def _read(self, path: str, accept: str) -> bytes:
         path = path if self._at is None else past_path(path, self._at)
         return await self._cluster.api.request("GET", path, headers={"Accept": accept})
 
-    async def pages(self, query: Query) -> AsyncGenerator[Json, None]:
+    async def list_pages(self, query: ListQuery) -> AsyncGenerator[Json, None]:
         """Yield the pages of a list; the first is small, so that it can be shown early."""
         token, limit = "", 500
         while True:
-            path = query.path(limit=limit, **{"continue": token})
+            path = query.api_path(limit=limit, **{"continue": token})
             page = orjson.loads(await self._read(path, query.accept))
             yield page
             token, limit = page.get("metadata", {}).get("continue"), _PAGE
             if not token:
                 return
 
-    async def changes(self, query: Query) -> AsyncGenerator[Change, None]:
+    async def list_and_watch(self, query: ListQuery) -> AsyncGenerator[ChangeBatch, None]:
         """Yield the pages of a list, then its watch events; a query of history has no events.
 
         The errors of the first list are raised. Later, an unreachable server is retried.
@@ -138,11 +138,11 @@ class Source:
         while True:
             try:
                 first, revision = True, ""
-                async with aclosing(self.pages(query)) as pages:
+                async with aclosing(self.list_pages(query)) as pages:
                     async for page in pages:
                         meta = page.get("metadata", {})
                         revision = meta.get("resourceVersion", "")
-                        yield Change([("LIST", page)], first, bool(meta.get("continue")))
+                        yield ChangeBatch([("LIST", page)], first, bool(meta.get("continue")))
                         first = False
                 if self._at is not None:
                     return
@@ -162,11 +162,11 @@ class Source:
                     raise
                 await asyncio.sleep(1)
 
-    async def _watch(self, query: Query, revision: str) -> AsyncGenerator[Change, None]:
+    async def _watch(self, query: ListQuery, revision: str) -> AsyncGenerator[ChangeBatch, None]:
         """Watch `query` from the resourceVersion `revision`, and yield the events in batches."""
         api, headers = self._cluster.api, {"Accept": query.accept}
         while True:
-            path = query.path(watch=1, resourceVersion=revision, allowWatchBookmarks="true")
+            path = query.api_path(watch=1, resourceVersion=revision, allowWatchBookmarks="true")
             async with (
                 api.stream("GET", path, headers=headers) as response,
                 aclosing(response.pieces()) as pieces,
@@ -174,22 +174,24 @@ class Source:
                 unread = b""
                 async for piece in pieces:
                     *lines, unread = (unread + piece).split(b"\n")
-                    events = [_event(orjson.loads(line)) for line in lines if line.strip()]
+                    events = [
+                        _unpack_watch_event(orjson.loads(line)) for line in lines if line.strip()
+                    ]
                     for _, document in events:
                         revision = document.get("metadata", {}).get("resourceVersion") or revision
                     if news := [event for event in events if event[0] != "BOOKMARK"]:
-                        yield Change(news)
+                        yield ChangeBatch(news)
                     if len(piece) < _CAUGHT_UP_BYTES:
                         await asyncio.sleep(_BATCH_S)
             await asyncio.sleep(0.2)
 
 
-def escaped(value: str) -> str:
+def escape_field_value(value: str) -> str:
     """Escape backslashes, commas and equals signs in a value for a field selector."""
     return re.sub(r"([\\,=])", r"\\\1", value)
 
 
-def checked(name: str) -> str:
+def validate_path_segment(name: str) -> str:
     """Return `name` after checking that it is safe as one segment of an API path.
 
     Any site can link to the dashboard, and kube-apiserver reads `%2F` as a slash: the namespace
@@ -203,11 +205,11 @@ def checked(name: str) -> str:
     return name
 
 
-def _segment(name: str) -> str:
-    return quote(checked(name), safe="")
+def _quote_segment(name: str) -> str:
+    return quote(validate_path_segment(name), safe="")
 
 
-def _event(event: Mapping[str, Any]) -> tuple[str, Json]:
+def _unpack_watch_event(event: Mapping[str, Any]) -> tuple[str, Json]:
     if event["type"] == "ERROR":
         raise error_from_status(event["object"])
     return event["type"], event["object"]

@@ -49,7 +49,7 @@ def text(content: object, classes: str = "", tag: str = "span", **attributes: An
 
 
 def link(content: str, url: str, classes: str = "") -> TextElement:
-    """Add a link to a URL of `Session.url` or `Session.url_of`."""
+    """Add a link to a URL of `Session.page_url` or `Session.object_url`."""
     return text(content, f"w-link {classes}", "a", href=url)
 
 
@@ -73,7 +73,7 @@ def button(
     return element.on("click", on_click, [])
 
 
-class Ago(ui.element, component="static/ago.js"):
+class AgeLabel(ui.element, component="static/ago.js"):
     """A UI element showing the age of `since` in kubectl's format; it ticks on if `live`."""
 
     def __init__(self, since: float, now: float, *, live: bool, suffix: str = "") -> None:
@@ -81,7 +81,7 @@ class Ago(ui.element, component="static/ago.js"):
         self.props.update(since=since, now=now, live=live, suffix=suffix)
 
 
-class Moment(ui.element, component="static/moment.js"):
+class LocalTimeLabel(ui.element, component="static/moment.js"):
     """A UI element that shows the epoch time `at` in the browser's time zone."""
 
     def __init__(self, at: float) -> None:
@@ -89,7 +89,7 @@ class Moment(ui.element, component="static/moment.js"):
         self.props["at"] = at
 
 
-class Yaml(ui.element, component="static/yaml.js"):
+class YamlView(ui.element, component="static/yaml.js"):
     """YAML with line numbers and colours; `props["text"]` is the text."""
 
 
@@ -126,13 +126,13 @@ def card(title: str = "", note: str = "", *, flush: bool = False) -> Iterator[ui
             yield body
 
 
-def facts(pairs: Iterable[tuple[str, Cell]]) -> None:
+def definition_list(pairs: Iterable[tuple[str, Cell]]) -> None:
     """Add a definition list of (name, value) pairs, leaving out those with an empty value."""
     with box("w-facts", "dl"):
         for name, value in pairs:
             if value:
                 text(name, tag="dt")
-                _cell(value, "dd")
+                _draw_cell(value, "dd")
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[Cell]]) -> None:
@@ -145,10 +145,10 @@ def table(head: Sequence[str], rows: Iterable[Sequence[Cell]]) -> None:
             for row in rows:
                 with box(tag="tr"):
                     for name, value in zip_longest(head, row, fillvalue=""):
-                        _cell(value, "td", data_column=name)
+                        _draw_cell(value, "td", data_column=name)
 
 
-def _cell(value: Cell, tag: str, **attributes: Any) -> None:
+def _draw_cell(value: Cell, tag: str, **attributes: Any) -> None:
     if isinstance(value, str):
         text(value, tag=tag, **attributes)
     else:
@@ -156,7 +156,7 @@ def _cell(value: Cell, tag: str, **attributes: Any) -> None:
             value()
 
 
-def command(line: str) -> TextElement:
+def copyable_command(line: str) -> TextElement:
     """Show a shell command with a Copy button; return the element that holds its text."""
     with box("w-command"):
         code = text(line, tag="code")
@@ -165,7 +165,7 @@ def command(line: str) -> TextElement:
     return code
 
 
-def diff(lines: Iterable[str]) -> None:
+def diff_view(lines: Iterable[str]) -> None:
     """Add the lines of a unified diff."""
     with box("w-code w-diff", "pre"):
         for line in lines:
@@ -173,7 +173,7 @@ def diff(lines: Iterable[str]) -> None:
             text(line.rstrip("\n") or " ", look, "div")
 
 
-def state(symbol: str, title: str, detail: str = "") -> ui.element:
+def placeholder(symbol: str, title: str, detail: str = "") -> ui.element:
     """Add a placeholder with icon and title where content is empty, forbidden or unreachable."""
     with box("w-state", role="status") as element:
         icon(symbol)
@@ -183,21 +183,21 @@ def state(symbol: str, title: str, detail: str = "") -> ui.element:
     return element
 
 
-def failure(error: WherryError) -> ui.element:
+def error_placeholder(error: WherryError) -> ui.element:
     """Add a placeholder that explains `error`, such as Forbidden or Not found."""
     if isinstance(error, ForbiddenError):
-        with state("lock", "Forbidden", str(error)) as element:
+        with placeholder("lock", "Forbidden", str(error)) as element:
             text("If your rights are in another namespace, choose that at the top.", "w-muted")
         return element
     if isinstance(error, UnauthorizedError):
-        return state("key_off", "The API server does not accept your credentials", str(error))
+        return placeholder("key_off", "The API server does not accept your credentials", str(error))
     if isinstance(error, NotFoundError):
-        return state("search_off", "Not found", str(error))
+        return placeholder("search_off", "Not found", str(error))
     if isinstance(error, ExpiredError):
-        return state("history_toggle_off", "This moment is not recorded", str(error))
+        return placeholder("history_toggle_off", "This moment is not recorded", str(error))
     if isinstance(error, PASSING):
-        return state("cloud_off", "The API server does not answer", f"{error}. Trying again.")
-    return state("error_outline", "This cannot be shown", str(error))
+        return placeholder("cloud_off", "The API server does not answer", f"{error}. Trying again.")
+    return placeholder("error_outline", "This cannot be shown", str(error))
 
 
 def toast(message: str, tone: Tone = "fine") -> None:

@@ -11,9 +11,9 @@ from wherry.api.objects.acme import ISSUER_ANNOTATION, MANAGED_CERTIFICATE, Mana
 from wherry.api.products import CERT_MANAGER
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.explain.answer import Answer
-from wherry.explain.foreign.links import maker_of
+from wherry.explain.foreign.links import find_secret_writer
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import references
+from wherry.explain.references import find_references
 
 
 def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> Answer:
@@ -36,26 +36,32 @@ def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> An
     return Answer(about, FINE, "Ready", f"is issued: {ready.message}")
 
 
-def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_certificates(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield a finding for each ACME certificate of an Ingress or Gateway that is not issued."""
     if ISSUER_ANNOTATION not in (obj["metadata"].get("annotations") or {}):
         return
-    secrets = {(it.name, it.namespace): None for it in references(kind, obj) if it.kind == SECRET}
+    secrets = {
+        (it.name, it.namespace): None for it in find_references(kind, obj) if it.kind == SECRET
+    }
     for name, namespace in secrets:
-        if record := reader.one(MANAGED_CERTIFICATE, ManagedCertificate, name, namespace):
+        if record := reader.get_object(MANAGED_CERTIFICATE, ManagedCertificate, name, namespace):
             if (answer := explain_certificate(record, reader)).state != FINE:
                 yield answer
-        elif not (maker_of(Ref(SECRET, name, namespace), reader) or _has_controller(reader)):
+        elif not (
+            find_secret_writer(Ref(SECRET, name, namespace), reader) or _has_acme_controller(reader)
+        ):
             cause = "is neither issued nor renewed: nothing runs that reads the annotation"
-            helps = reader.advice("start the masters with --enable acme", "install cert-manager")
+            helps = reader.choose_advice(
+                "start the masters with --enable acme", "install cert-manager"
+            )
             about = Ref(SECRET, name, namespace)
             yield Answer(
                 about, BROKEN, "NoCertificateController", f"{cause} {ISSUER_ANNOTATION}", helps
             )
 
 
-def _has_controller(reader: CachedReader) -> bool:
-    return reader.json(CLUSTER_ROLE_BINDING, "wherry:acme") is not None or any(
+def _has_acme_controller(reader: CachedReader) -> bool:
+    return reader.get_json(CLUSTER_ROLE_BINDING, "wherry:acme") is not None or any(
         CERT_MANAGER.runs_in(msgspec.json.decode(raw)["spec"]["template"])
-        for raw in reader.raw(DEPLOYMENT)
+        for raw in reader.list_raw(DEPLOYMENT)
     )

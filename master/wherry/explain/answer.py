@@ -11,14 +11,14 @@ from typing import Final, Literal
 
 from wherry.api import Json
 from wherry.control.explanation import Fix, Ref, State, worst
-from wherry.explain.fix import command
+from wherry.explain.fix import format_fix_command
 from wherry.explain.views import Event
 
 MAX_EVENTS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class DetailTable:
     """A table of details in a `wherry why` answer, shown only with `-v`.
 
     The title and the headings are single words, because they become JSON keys.
@@ -80,7 +80,7 @@ class Answer:
     helps: str = ""
     next: str = ""
     because: tuple["Answer", ...] = ()
-    details: tuple[Table, ...] = ()
+    details: tuple[DetailTable, ...] = ()
     culprit: Ref | None = None
     container: str = ""
     output: tuple[str, ...] = ()
@@ -99,37 +99,37 @@ class Answer:
         object.__setattr__(self, "state", worst(self.state, *(a.state for a in self.because)))
 
     @property
-    def subject(self) -> str:
+    def kubectl_name(self) -> str:
         """Return the object as kubectl names it, such as `pod/web`."""
         return str(self.about)
 
 
-def deepest(answer: Answer) -> Answer:
+def root_cause(answer: Answer) -> Answer:
     """Return the root cause: follow the first `because` about another object to its end."""
     others = (each for each in answer.because if each.about != answer.about)
-    return next(map(deepest, others), answer)
+    return next(map(root_cause, others), answer)
 
 
-def walk(answer: Answer) -> Iterator[Answer]:
+def walk_answers(answer: Answer) -> Iterator[Answer]:
     """Yield `answer` and, depth first, all the answers nested in its `because`."""
     yield answer
     for each in answer.because:
-        yield from walk(each)
+        yield from walk_answers(each)
 
 
-def event_table(events: Sequence[Event]) -> tuple[Table, ...]:
+def event_table(events: Sequence[Event]) -> tuple[DetailTable, ...]:
     """Return a tuple with the EVENTS table of the newest `events`; empty if there are none."""
-    rows = [(e.date, e.reason, e.times, e.message) for e in events[-MAX_EVENTS:]]
-    return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
+    rows = [(e.last_seen, e.reason, e.occurrence_count, e.message) for e in events[-MAX_EVENTS:]]
+    return (DetailTable("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
 
 
-def sentence(text: str) -> str:
+def as_sentence(text: str) -> str:
     """Escape `text` for the terminal, and add a full stop unless it ends like a sentence."""
-    text = plain(text)
+    text = printable_line(text)
     return text if text.endswith((".", "!", "?")) else f"{text}."
 
 
-def plain(text: str) -> str:
+def printable_line(text: str) -> str:
     """Return text on one line, with everything escaped that a terminal would not print."""
     return "".join(
         c if c.isprintable() else c.encode("unicode_escape").decode()
@@ -162,13 +162,13 @@ def fix_json(fix: Fix | None, flags: Sequence[str] = ()) -> Json | None:
             write |= {"patchType": each.patch_type, "patch": each.body}
         writes.append(write)
     notes = {"caution": fix.caution, "undoneBy": fix.undone_by}
-    return {"command": command(fix, flags), "writes": writes, **notes}
+    return {"command": format_fix_command(fix, flags), "writes": writes, **notes}
 
 
 def to_json(answer: Answer, flags: Sequence[str] = ()) -> Json:
     """Return the answer as `-o json` prints it; `flags` are for its commands."""
     return {
-        "subject": answer.subject,
+        "subject": answer.kubectl_name,
         "object": ref_json(answer.about),
         "state": answer.state,
         "reason": answer.reason,

@@ -25,7 +25,7 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
     """
     claim = msgspec.convert(obj, PersistentVolumeClaim)
     meta = claim.metadata
-    if meta.annotations.get(backup.UID) != meta.uid or not _is_on(reader):
+    if meta.annotations.get(backup.UID) != meta.uid or not _is_backup_enabled(reader):
         return
     about, named = Ref.of(kind, meta), f"{meta.name} -n {meta.namespace}"
     for each in backup.findings(claim, reader.now):
@@ -41,9 +41,15 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
             each.cause,
             helps,
         )
-    volume = reader.one(PERSISTENT_VOLUME, Meta, claim.spec.volume_name) if claim.bound else None
+    volume = (
+        reader.get_object(PERSISTENT_VOLUME, Meta, claim.spec.volume_name) if claim.bound else None
+    )
     home = local_path.owner(volume.metadata.annotations) if volume else ""
-    if home and backup.LAST in meta.annotations and not _is_ready(reader.one(NODE, Node, home)):
+    if (
+        home
+        and backup.LAST in meta.annotations
+        and not _is_node_ready(reader.get_object(NODE, Node, home))
+    ):
         cause = f"has a backup of {backup.last_text(meta.annotations)}"
         helps = f"if node {home} is lost for good: wherry volume restore {named}"
         if backup.has_only_dumps(meta):
@@ -53,13 +59,13 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
         yield Answer(about, HINT, "BackupAvailable", cause, helps)
 
 
-def _is_on(reader: CachedReader) -> bool:
+def _is_backup_enabled(reader: CachedReader) -> bool:
     try:
-        return reader.one(CLUSTER_ROLE_BINDING, Meta, _BINDING) is not None
+        return reader.get_object(CLUSTER_ROLE_BINDING, Meta, _BINDING) is not None
     except ForbiddenError:
         return True
 
 
-def _is_ready(node: Node | None) -> bool:
+def _is_node_ready(node: Node | None) -> bool:
     conditions = node.status.conditions if node else ()
     return any(each.type == "Ready" and each.status == "True" for each in conditions)

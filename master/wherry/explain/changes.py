@@ -34,7 +34,7 @@ def format_moment(time: float, zone: tzinfo | None) -> str:
     return datetime.fromtimestamp(up, zone).astimezone(zone).isoformat(timespec="milliseconds")
 
 
-def headline(change: Change, zone: tzinfo | None) -> str:
+def format_headline(change: Change, zone: tzinfo | None) -> str:
     """Return the line that heads a change in `wherry history`: time, verb and user."""
     when = format_moment(change.time, zone)
     if change.found:
@@ -47,9 +47,9 @@ def headline(change: Change, zone: tzinfo | None) -> str:
     return f"{when}  {verb} by {who}" + (f" ({change.manager})" if change.manager else "")
 
 
-def summary(change: Change, zone: tzinfo | None, *, with_namespace: bool) -> str:
+def format_summary_line(change: Change, zone: tzinfo | None, *, with_namespace: bool) -> str:
     """Return one line with the time, the object, the user and the fields of a change."""
-    when, _, what = headline(change, zone).partition("  ")
+    when, _, what = format_headline(change, zone).partition("  ")
     where = f"{change.namespace}: " if with_namespace and change.namespace else ""
     fields = f": {', '.join(change.fields)}" if change.fields else ""
     return f"{when}  {where}{change.kind.lower()}/{change.name} {what}{fields}"
@@ -81,7 +81,7 @@ def gap_line(gap: Gap, zone: tzinfo | None) -> str:
     return f"{format_moment(gap.since, zone)}  nothing is recorded until {until}: {gap.reason}"
 
 
-def diff(before: Change | None, change: Change) -> list[str]:
+def diff_between_changes(before: Change | None, change: Change) -> list[str]:
     """Return a unified diff of the object's YAML between the changes `before` and `change`.
 
     Each hunk begins with the path to it, for indented lines say little by themselves. The first
@@ -89,16 +89,16 @@ def diff(before: Change | None, change: Change) -> list[str]:
     """
     if change.type == "DELETED":
         return []
-    new = _lines(change)
+    new = _yaml_lines(change)
     if before is None or before.type == "DELETED" or before.uid != change.uid:
         return [f"+{line}" for line in new]
-    lines = list(_hunks(_lines(before), new))
+    lines = list(_diff_hunks(_yaml_lines(before), new))
     if not lines and (change.api_version, change.kind) == ("v1", "Secret") and not change.found:
         return [" (the values of a Secret are not recorded)"]
     return lines
 
 
-def _lines(change: Change) -> list[str]:
+def _yaml_lines(change: Change) -> list[str]:
     obj: dict[str, Any] = orjson.loads(bytes(change.object))
     meta = obj["metadata"]
     for name in _HIDDEN:
@@ -108,9 +108,9 @@ def _lines(change: Change) -> list[str]:
     return yaml_text.encode_all([ordered], allow_unicode=True).removesuffix("\n").split("\n")
 
 
-def _hunks(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
+def _diff_hunks(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
     for group in difflib.SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
-        yield f"@@ {_path(new, group[0][3])}".rstrip()
+        yield f"@@ {_enclosing_key_path(new, group[0][3])}".rstrip()
         for tag, old_first, old_end, first, end in group:
             if tag == "equal":
                 yield from (f" {line}" for line in new[first:end])
@@ -119,16 +119,16 @@ def _hunks(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
                 yield from (f"+{line}" for line in new[first:end])
 
 
-def _path(lines: Sequence[str], index: int) -> str:
+def _enclosing_key_path(lines: Sequence[str], index: int) -> str:
     """Return the dotted path of the keys enclosing YAML line `index`, such as `spec.template`."""
     keys: list[str] = []
-    depth = _depth(lines[index]) if index < len(lines) else 0
+    depth = _indent_width(lines[index]) if index < len(lines) else 0
     for line in reversed(lines[:index]):
-        if line.endswith(":") and _depth(line) < depth:
-            depth = _depth(line)
+        if line.endswith(":") and _indent_width(line) < depth:
+            depth = _indent_width(line)
             keys.append(line.lstrip(" -").removesuffix(":"))
     return ".".join(reversed(keys))
 
 
-def _depth(line: str) -> int:
+def _indent_width(line: str) -> int:
     return len(line) - len(line.lstrip(" -"))

@@ -18,15 +18,15 @@ from wherry.explain.traffic import policy_check
 
 Check = Callable[[Kind, Json, CachedReader], Iterable[Answer]]
 CHECKS: Final[Sequence[tuple[Sequence[Kind], Check]]] = (
-    ((INGRESS, GATEWAY), acme.check),
+    ((INGRESS, GATEWAY), acme.check_certificates),
     ((PERSISTENT_VOLUME_CLAIM,), check_backup),
-    (running.KINDS, running.check),
-    ((SERVICE, INGRESS, HTTP_ROUTE), running.behind),
-    (expiry.KINDS, expiry.check),
-    ((NETWORK_POLICY,), policy_check.check),
-    ((SERVICE,), policy_check.of_service),
-    (webhooks.KINDS, webhooks.check),
-    (roles.KINDS, roles.check),
+    (running.KINDS, running.check_ready_workload),
+    ((SERVICE, INGRESS, HTTP_ROUTE), running.backend_workload_hints),
+    (expiry.KINDS, expiry.check_secret_expiry),
+    ((NETWORK_POLICY,), policy_check.check_network_policy),
+    ((SERVICE,), policy_check.policy_hints_for_service),
+    (webhooks.KINDS, webhooks.check_webhook_failures),
+    (roles.KINDS, roles.check_role_rules),
 )
 """The kinds that each check is for."""
 

@@ -24,10 +24,10 @@ from wherry.api.volume_match import candidates, is_free, mismatch
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Fix, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
-from wherry.explain.deletion import users_of
+from wherry.explain.deletion import pods_using_pvc
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.events import most_telling, standing_warnings
-from wherry.explain.foreign.rules import weigh
+from wherry.explain.foreign.events import sort_by_relevance, unresolved_warnings
+from wherry.explain.foreign.rules import apply_evidence_rules
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
@@ -43,7 +43,7 @@ def broken_claims(pod: Pod, reader: CachedReader) -> tuple[Answer, ...]:
     names = filter(None, (volume.claim_name(pod.metadata) for volume in pod.spec.volumes))
     namespace = pod.metadata.namespace
     claims = (
-        reader.permitted(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, n, namespace)
+        reader.get_if_permitted(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, n, namespace)
         for n in names
     )
     answers = (explain_claim(claim, reader) for claim in claims if claim is not None)
@@ -52,19 +52,19 @@ def broken_claims(pod: Pod, reader: CachedReader) -> tuple[Answer, ...]:
 
 def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     """Say why a claim is not bound, or why no node can use its volume."""
-    events = tuple(reader.events(claim.metadata))
+    events = tuple(reader.events_for(claim.metadata))
     about, name = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata), claim.spec.volume_name
     if claim.status.phase == "Lost":
         helps = "recreate the volume, or delete the PVC and create a new one"
         answer = Answer(about, BROKEN, "VolumeLost", f"has lost its volume {name}", helps)
     elif claim.status.phase == "Bound":
-        answer = _bound(about, name, reader)
+        answer = _explain_bound_claim(about, name, reader)
         asked, size = (
             claim.spec.resources.requests.get("storage"),
             claim.status.capacity.get("storage"),
         )
         if answer.state == FINE and asked and size and parse_quantity(asked) > parse_quantity(size):
-            newest = [] if standing_warnings(events) else most_telling(events)
+            newest = [] if unresolved_warnings(events) else sort_by_relevance(events)
             said = f": {newest[0].message}" if newest else ""
             cause = f"asks for {asked}, and its volume still has {size}{said}"
             helps = "check that the volume's driver can expand it; some need a restart of the pod"
@@ -72,18 +72,18 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     else:
         answer = _answer_from_events(about, events)
         with suppress(ForbiddenError):
-            answer = _pending(about, claim, events, reader)
-    return weigh(replace(answer, details=event_table(events)), reader)
+            answer = _explain_pending_claim(about, claim, events, reader)
+    return apply_evidence_rules(replace(answer, details=event_table(events)), reader)
 
 
-def _bound(about: Ref, name: str, reader: CachedReader) -> Answer:
+def _explain_bound_claim(about: Ref, name: str, reader: CachedReader) -> Answer:
     with suppress(ForbiddenError):
-        volume = reader.one(PERSISTENT_VOLUME, PersistentVolume, name)
+        volume = reader.get_object(PERSISTENT_VOLUME, PersistentVolume, name)
         wanted = volume.spec.node_affinity.required if volume else None
         if (
             volume
             and wanted
-            and not any(wanted.matches(n.metadata) for n in reader.all(NODE, Meta))
+            and not any(wanted.matches(n.metadata) for n in reader.list_objects(NODE, Meta))
         ):
             ref = Ref.of(PERSISTENT_VOLUME, volume.metadata)
             terms = (
@@ -108,27 +108,31 @@ def _answer_from_events(about: Ref, events: Sequence[Event]) -> Answer:
         helps = "check that the controller manager is running"
         cause = "is Pending, and no controller has reported on it"
         return Answer(about, WAITING, "ClaimPending", cause, helps)
-    last = (standing_warnings(events) or most_telling(events))[0]
+    last = (unresolved_warnings(events) or sort_by_relevance(events))[0]
     failed = last.type == "Warning" or last.reason == "FailedBinding"
     return Answer(
         about, BROKEN if failed else WAITING, "ClaimPending", f"is Pending: {last.message}"
     )
 
 
-def _pending(
+def _explain_pending_claim(
     about: Ref, claim: PersistentVolumeClaim, events: Sequence[Event], reader: CachedReader
 ) -> Answer:
     name = claim.class_name
-    found = reader.one(STORAGE_CLASS, StorageClass, name) if name else None
-    volumes = reader.all(PERSISTENT_VOLUME, PersistentVolume)
+    found = reader.get_object(STORAGE_CLASS, StorageClass, name) if name else None
+    volumes = reader.list_objects(PERSISTENT_VOLUME, PersistentVolume)
     if named := claim.spec.volume_name:
-        near = _misfits(claim, [v for v in volumes if v.metadata.name == named])
-        return _no_volume(about, "", near, reader) if near else _answer_from_events(about, events)
-    spare = _spare([v for v in volumes if v.class_name != name], reader)
-    near = _misfits(claim, [v for v in volumes if v.class_name == name] + spare)
+        near = _volume_mismatches(claim, [v for v in volumes if v.metadata.name == named])
+        return (
+            _explain_no_matching_volume(about, "", near, reader)
+            if near
+            else _answer_from_events(about, events)
+        )
+    spare = _free_volumes([v for v in volumes if v.class_name != name], reader)
+    near = _volume_mismatches(claim, [v for v in volumes if v.class_name == name] + spare)
     fits = bool(candidates(claim, volumes))
     if name and found is None and not any(each.class_name == name for each in volumes):
-        remedy = other_class(about, reader)
+        remedy = missing_class_remedy(about, reader)
         cause = f"is Pending: there is no StorageClass {name}"
         ref = Ref(STORAGE_CLASS, name)
         return Answer(
@@ -136,28 +140,30 @@ def _pending(
         )
     if not fits and (found is None or found.provisioner == NO_PROVISIONER):
         why = f"its class {name} has no provisioner" if name else "it has no StorageClass"
-        return _no_volume(about, why, near, reader)
+        return _explain_no_matching_volume(about, why, near, reader)
     if found is None:
         return _answer_from_events(about, events)
     answer = _answer_from_events(about, events)
     if not fits or found.waits_for_consumer:
-        answer = _provisioned(about, claim, found, events, reader)
-    return _beside_volume(answer, claim, spare)
+        answer = _explain_provisioning(about, claim, found, events, reader)
+    return _with_class_mismatch_hint(answer, claim, spare)
 
 
-def _spare(volumes: Sequence[PersistentVolume], reader: CachedReader) -> list[PersistentVolume]:
+def _free_volumes(
+    volumes: Sequence[PersistentVolume], reader: CachedReader
+) -> list[PersistentVolume]:
     """Return the free volumes, without those that a visible claim has as its `volumeName`."""
     named = set()
     if free := [each for each in volumes if is_free(each)]:
         with suppress(ForbiddenError):
-            claims = reader.all(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
+            claims = reader.list_objects(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
             named = {each.spec.volume_name for each in claims}
     return [each for each in free if each.metadata.name not in named]
 
 
-def other_class(claim: Ref, reader: CachedReader) -> Remedy:
+def missing_class_remedy(claim: Ref, reader: CachedReader) -> Remedy:
     """Return the remedy for an unbound claim whose StorageClass does not exist."""
-    classes = [each.metadata for each in reader.all(STORAGE_CLASS, Meta)]
+    classes = [each.metadata for each in reader.list_objects(STORAGE_CLASS, Meta)]
     usual = [each.name for each in classes if each.annotations.get(_IS_DEFAULT) == "true"]
     names = usual or [each.name for each in classes]
     if not names:
@@ -168,13 +174,13 @@ def other_class(claim: Ref, reader: CachedReader) -> Remedy:
     )
     return Remedy(
         helps,
-        fix.set_fields(claim, {"spec.storageClassName": names[0]}, reader)
+        fix.set_fields_fix(claim, {"spec.storageClassName": names[0]}, reader)
         if len(names) == 1
         else None,
     )
 
 
-def _beside_volume(
+def _with_class_mismatch_hint(
     answer: Answer, claim: PersistentVolumeClaim, volumes: Sequence[PersistentVolume]
 ) -> Answer:
     """Extend `answer` if one of these free volumes would fit but for its `storageClassName`.
@@ -196,7 +202,7 @@ def _beside_volume(
     return answer
 
 
-def _provisioned(
+def _explain_provisioning(
     about: Ref,
     claim: PersistentVolumeClaim,
     of: StorageClass,
@@ -205,7 +211,7 @@ def _provisioned(
 ) -> Answer:
     meta, provisioner, told = claim.metadata, of.provisioner, _answer_from_events(about, events)
     if of.waits_for_consumer and SELECTED_NODE not in meta.annotations:
-        users = [pod for pod in users_of(meta, reader) if not pod.finished]
+        users = [pod for pod in pods_using_pvc(meta, reader) if not pod.finished]
         if waiting := [pod for pod in users if not pod.spec.node_name]:
             return replace(
                 told,
@@ -246,7 +252,7 @@ def _provisioned(
     return told
 
 
-def _no_volume(
+def _explain_no_matching_volume(
     about: Ref, why: str, near: Sequence[tuple[str, str, PersistentVolume]], reader: CachedReader
 ) -> Answer:
     said = "; ".join(each[0] for each in near[:_MAX_VOLUMES]) or "there is no free PersistentVolume"
@@ -255,18 +261,20 @@ def _no_volume(
         return Answer(about, BROKEN, "NoMatchingVolume", cause, _CREATE)
     _, helps, volume = near[0]
     return Answer(
-        about, BROKEN, "NoMatchingVolume", cause, helps, fix=_binding(about, volume, reader)
+        about, BROKEN, "NoMatchingVolume", cause, helps, fix=_binding_fix(about, volume, reader)
     )
 
 
-def _binding(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fix | None:
+def _binding_fix(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fix | None:
     """Return the fix after which the claim binds `volume`, if the binder's checks confirm one."""
-    claim = reader.one(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, ref.name, ref.namespace)
+    claim = reader.get_object(
+        PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, ref.name, ref.namespace
+    )
     if claim is None:
         return None
     if volume.status.phase == "Released":
         caution = f"the next PVC gets the data of the deleted PVC {volume.claim_key}"
-        freed = fix.patch(
+        freed = fix.patch_fix(
             Ref.of(PERSISTENT_VOLUME, volume.metadata),
             {"spec": {"claimRef": None}},
             reader,
@@ -280,11 +288,11 @@ def _binding(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fix | 
     ):
         if candidates(structs.replace(claim, spec=spec), [volume]):
             caution = f"the PVC gets whatever data persistentvolume/{volume.metadata.name} holds"
-            return fix.set_fields(ref, {field: value}, reader, caution)
+            return fix.set_fields_fix(ref, {field: value}, reader, caution)
     return None
 
 
-def _misfits(
+def _volume_mismatches(
     claim: PersistentVolumeClaim, volumes: Sequence[PersistentVolume]
 ) -> list[tuple[str, str, PersistentVolume]]:
     """Return (cause, remedy, volume) for each PersistentVolume that cannot be bound to `claim`.
@@ -299,10 +307,12 @@ def _misfits(
             v.metadata.name,
         ),
     )
-    return [(*found, volume) for volume in ordered if (found := _misfit(claim, volume))]
+    return [(*found, volume) for volume in ordered if (found := _volume_mismatch(claim, volume))]
 
 
-def _misfit(claim: PersistentVolumeClaim, volume: PersistentVolume) -> tuple[str, str] | None:
+def _volume_mismatch(
+    claim: PersistentVolumeClaim, volume: PersistentVolume
+) -> tuple[str, str] | None:
     name, has, wants = volume.metadata.name, volume.spec, claim.spec
     subject = f"persistentvolume/{name}"
     if volume.status.phase == "Released":

@@ -27,12 +27,14 @@ def custom_kinds(reader: CachedReader) -> Sequence[Kind]:
 
     Discovery tells them to every user, and without the definitions' large schemas.
     """
-    return reader.once("custom kinds", lambda: _discovered(reader) or list(_defined(reader)))
+    return reader.memoize(
+        "custom kinds", lambda: _discovered_kinds(reader) or list(_crd_kinds(reader))
+    )
 
 
-def _discovered(reader: CachedReader) -> list[Kind]:
+def _discovered_kinds(reader: CachedReader) -> list[Kind]:
     found: dict[str, Kind] = {}
-    for each in reader.served() or ():
+    for each in reader.served_kinds() or ():
         if each.verbs >= {"list", "watch"} and not _is_built_in(each.kind):
             found.setdefault(each.kind.qualified, each.kind)
     return list(found.values())
@@ -43,11 +45,11 @@ def _is_built_in(kind: Kind) -> bool:
     return is_of_kubernetes or kind in k.KINDS
 
 
-def _defined(reader: CachedReader) -> Iterator[Kind]:
-    if reader.served():
+def _crd_kinds(reader: CachedReader) -> Iterator[Kind]:
+    if reader.served_kinds():
         return
     with suppress(StatusError):
-        for raw in reader.raw(k.CUSTOM_RESOURCE_DEFINITION):
+        for raw in reader.list_raw(k.CUSTOM_RESOURCE_DEFINITION):
             spec = msgspec.json.decode(raw)["spec"]
             served = [each for each in spec["versions"] if each.get("served")]
             for version in sorted(served, key=lambda each: not each.get("storage"))[:1]:
@@ -64,10 +66,10 @@ def find_kind(name: str, group: str, near: Kind, reader: CachedReader) -> Kind |
         for each in (*k.KINDS, *custom_kinds(reader))
         if each.kind == name and group in ("", each.group)
     ]
-    return min(found, key=lambda each: not is_related(each, near), default=None)
+    return min(found, key=lambda each: not share_group_domain(each, near), default=None)
 
 
-def is_related(one: Kind, other: Kind) -> bool:
+def share_group_domain(one: Kind, other: Kind) -> bool:
     """Tell whether two kinds have groups of one domain, as those of one operator do."""
     return one.group.split(".")[-2:] == other.group.split(".")[-2:]
 
@@ -76,18 +78,20 @@ def custom_objects(
     pattern: re.Pattern[str], namespace: str, reader: CachedReader
 ) -> Iterator[tuple[Kind, AnyObject]]:
     """Yield the custom objects in `namespace` or in none, of the kinds whose name has `pattern`."""
-    kinds = reader.once(
+    kinds = reader.memoize(
         ("kinds", pattern),
         lambda: [each for each in custom_kinds(reader) if pattern.search(each.kind)],
     )
     for kind in kinds:
-        found = reader.once(("custom", kind, namespace), partial(_list, kind, namespace, reader))
+        found = reader.memoize(
+            ("custom", kind, namespace), partial(_list_or_empty, kind, namespace, reader)
+        )
         yield from ((kind, each) for each in found)
 
 
-def _list(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[AnyObject]:
+def _list_or_empty(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[AnyObject]:
     try:
-        return reader.all(kind, AnyObject, namespace)
+        return reader.list_objects(kind, AnyObject, namespace)
     except (ForbiddenError, NotFoundError):
         return ()
     except (StatusError, UnavailableError) as error:  # its conversion webhook may be down
@@ -95,14 +99,17 @@ def _list(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[AnyObjec
         return ()
 
 
-def owned_by(owner: Ref, reader: CachedReader) -> list[Ref]:
+def list_owned_objects(owner: Ref, reader: CachedReader) -> list[Ref]:
     """Return some dependents of a custom object: workloads and the like, and its operator's kinds."""
-    kinds = [*_OWNED, *(kind for kind in custom_kinds(reader) if is_related(kind, owner.kind))]
+    kinds = [
+        *_OWNED,
+        *(kind for kind in custom_kinds(reader) if share_group_domain(kind, owner.kind)),
+    ]
     reader.prefetch_lists(kinds, owner.namespace)
     found = []
     for kind in kinds:
         with suppress(StatusError, UnavailableError):
-            mine = reader.by(kind, Meta, owner.namespace, _owner_uids).get(owner.uid, ())
+            mine = reader.index_by(kind, Meta, owner.namespace, _owner_uids).get(owner.uid, ())
             found += [Ref.of(kind, each.metadata) for each in mine[:_MAX_OWNED]]
     return found
 

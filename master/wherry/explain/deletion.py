@@ -26,7 +26,7 @@ from wherry.control.explanation import BROKEN, WAITING, Ref, Write
 from wherry.explain import fix
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import Managed, Pod
+from wherry.explain.views import ManagedFieldsObject, Pod
 
 _FOREGROUND: Final = "foregroundDeletion"
 _BUILT_IN: Final = {
@@ -58,31 +58,31 @@ _CLOUD_PATIENCE_S: Final = 600.0
 MAX_NAMED: Final = 3
 
 
-def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
+def explain_finalizers(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
     """Say which finalizers hold an object that is being deleted."""
     about = Ref.of(kind, meta)
     if not meta.finalizers:
         return Answer(about, WAITING, "Terminating", "is being deleted")
-    if kind == PERSISTENT_VOLUME and (bound := _held_by_claim(meta, reader)):
+    if kind == PERSISTENT_VOLUME and (bound := _explain_held_by_pvc(meta, reader)):
         return bound
     is_slow = kind in _IN_A_CLOUD and not reader.is_wherry
     patience_s = _CLOUD_PATIENCE_S if is_slow else _PATIENCE_S
     overdue = reader.now - parse_time(meta.deletion_timestamp or "") > patience_s
     for name in (each for each in meta.finalizers if each not in _BUILT_IN):
-        return _held_by_foreign(kind, meta, name, reader, overdue=overdue)
-    return _held_by_built_in(kind, meta, reader, overdue=overdue)
+        return _explain_foreign_finalizer(kind, meta, name, reader, overdue=overdue)
+    return _explain_built_in_finalizer(kind, meta, reader, overdue=overdue)
 
 
-def _since(meta: ObjectMeta) -> str:
+def _terminating_since_text(meta: ObjectMeta) -> str:
     return f"has been Terminating since {meta.deletion_timestamp}, and is held by"
 
 
-def _held_by_claim(meta: ObjectMeta, reader: CachedReader) -> Answer | None:
+def _explain_held_by_pvc(meta: ObjectMeta, reader: CachedReader) -> Answer | None:
     """Name the PVC of a Bound volume, for which its provisioner's finalizer waits too.
 
     There is no command: the PVC is not what the question is about, and its data may still be needed.
     """
-    volume = reader.one(PERSISTENT_VOLUME, PersistentVolume, meta.name)
+    volume = reader.get_object(PERSISTENT_VOLUME, PersistentVolume, meta.name)
     if volume is None or volume.status.phase != "Bound" or not (ref := volume.spec.claim_ref):
         return None
     claim = Ref(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
@@ -100,23 +100,23 @@ def _held_by_claim(meta: ObjectMeta, reader: CachedReader) -> Answer | None:
         Ref.of(PERSISTENT_VOLUME, meta),
         WAITING,
         "Terminating",
-        f"{_since(meta)} {claim} in namespace {ref.namespace}, which is bound to it",
+        f"{_terminating_since_text(meta)} {claim} in namespace {ref.namespace}, which is bound to it",
         helps,
         "the volume stays Bound until the PVC is gone",
         culprit=claim,
     )
 
 
-def _held_by_built_in(
+def _explain_built_in_finalizer(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, *, overdue: bool
 ) -> Answer:
     about, name = Ref.of(kind, meta), meta.finalizers[0]
-    users = users_of(meta, reader) if kind == PERSISTENT_VOLUME_CLAIM else ()
-    left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, reader)]
+    users = pods_using_pvc(meta, reader) if kind == PERSISTENT_VOLUME_CLAIM else ()
+    left = [f"{k.kind.lower()}/{m.name}" for k, m in blocking_dependents(kind, meta, reader)]
     left += [f"pod/{pod.metadata.name}" for pod in users]
     more = ", ..." if len(left) > MAX_NAMED else ""
     there = f"; still there: {', '.join(left[:MAX_NAMED])}{more}" if left else ""
-    cause = f"{_since(meta)} its finalizer {name}{there}"
+    cause = f"{_terminating_since_text(meta)} its finalizer {name}{there}"
     pods = [Ref.of(POD, each.metadata) for each in users if not each.metadata.deleting]
     if not (overdue and pods):
         return Answer(about, WAITING, "Terminating", cause, next=_BUILT_IN[name])
@@ -124,15 +124,17 @@ def _held_by_built_in(
     caution = (
         "the PVC is then deleted, and with it the volume's data unless its reclaim policy is Retain"
     )
-    found = fix.make(reader, *(Write("delete", each) for each in pods[:MAX_NAMED]), caution=caution)
+    found = fix.make_fix(
+        reader, *(Write("delete", each) for each in pods[:MAX_NAMED]), caution=caution
+    )
     return Answer(about, BROKEN, "Terminating", cause, helps, _BUILT_IN[name], fix=found)
 
 
-def _held_by_foreign(
+def _explain_foreign_finalizer(
     kind: Kind, meta: ObjectMeta, name: str, reader: CachedReader, *, overdue: bool
 ) -> Answer:
     about = Ref.of(kind, meta)
-    manager = _set_by(kind, meta, name, reader)
+    manager = _finalizer_manager(kind, meta, name, reader)
     by = f" (set by {manager})" if manager else ""
     rest = {"metadata": {"finalizers": [each for each in meta.finalizers if each != name] or None}}
     caution = (
@@ -142,31 +144,31 @@ def _held_by_foreign(
         about,
         BROKEN if overdue else WAITING,
         "FinalizerPending",
-        f"{_since(meta)} the finalizer {name}{by}",
+        f"{_terminating_since_text(meta)} the finalizer {name}{by}",
         "start the controller that set the finalizer, and check its log. If it is gone for good, "
         "remove the finalizer",
         f"the object is deleted as soon as its controller has removed {name}",
-        fix=fix.make(reader, Write("patch", about, rest, "merge"), caution=caution)
+        fix=fix.make_fix(reader, Write("patch", about, rest, "merge"), caution=caution)
         if overdue
         else None,
     )
 
 
-def users_of(claim: ObjectMeta, reader: CachedReader) -> Sequence[Pod]:
+def pods_using_pvc(claim: ObjectMeta, reader: CachedReader) -> Sequence[Pod]:
     """Return the pods whose volumes use the claim; empty if the user may not list pods."""
     try:
-        return reader.by(POD, Pod, claim.namespace, _claims).get(claim.name, ())
+        return reader.index_by(POD, Pod, claim.namespace, _pvc_names).get(claim.name, ())
     except ForbiddenError:
         return ()
 
 
-def _claims(pod: Pod) -> set[str]:
+def _pvc_names(pod: Pod) -> set[str]:
     return {volume.claim_name(pod.metadata) for volume in pod.spec.volumes} - {""}
 
 
-def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) -> str:
+def _finalizer_manager(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) -> str:
     """Return the manager that `managedFields` records for `finalizer`, or "" if there is none."""
-    found = reader.one(kind, Managed, meta.name, meta.namespace)
+    found = reader.get_object(kind, ManagedFieldsObject, meta.name, meta.namespace)
     for entry in found.metadata.managed_fields if found is not None else ():
         held = entry.fields.get("f:metadata", {}).get("f:finalizers", {})
         if f'v:"{finalizer}"' in held:
@@ -174,7 +176,7 @@ def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) 
     return ""
 
 
-def dependents(
+def blocking_dependents(
     kind: Kind, owner: ObjectMeta, reader: CachedReader
 ) -> list[tuple[Kind, ObjectMeta]]:
     """Return (kind, metadata) of the dependents that block `owner`'s foreground deletion."""
@@ -183,13 +185,13 @@ def dependents(
     return [
         (other, each.metadata)
         for other in _OWNED
-        for each in _all(other, owner.namespace, reader)
+        for each in _list_metadata(other, owner.namespace, reader)
         if any(ref.uid == owner.uid for ref in each.metadata.owner_references)
     ]
 
 
-def _all(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[Meta]:
+def _list_metadata(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[Meta]:
     try:
-        return reader.all(kind, Meta, namespace)
+        return reader.list_objects(kind, Meta, namespace)
     except ForbiddenError:
         return ()

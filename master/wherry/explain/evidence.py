@@ -15,18 +15,18 @@ from wherry.api.kinds import POD, STATEFUL_SET
 from wherry.control.explanation import BROKEN, FINE, Ref
 from wherry.controllers.views import StatefulSet
 from wherry.explain.answer import Answer, Evidence
-from wherry.explain.foreign.rules import guard_commands
+from wherry.explain.foreign.rules import drop_conflicting_fixes
 from wherry.explain.observe import output, sockets
-from wherry.explain.observe.calls import NETWORK_ERROR, blocked_call
-from wherry.explain.observe.clues import Clue, find_clue, find_silent_clue, odd_setting
+from wherry.explain.observe.calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe.clues import Clue, find_clue, find_silent_clue, find_suspicious_setting
 from wherry.explain.observe.last_change import last_changes
-from wherry.explain.observe.running import glance
-from wherry.explain.owners import meta_of, owners
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.observe.running import with_logged_errors
+from wherry.explain.owners import meta_of, owner_chain
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.pods.probe import Probe
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import ContainerStatus, Pod
-from wherry.explain.workloads.workload import delete_pod
+from wherry.explain.workloads.workload import delete_pod_fix
 
 _RUNS: Final = ("ProbeFailed", "Starting", "Initializing")
 """Reasons of a container whose current run tells more than its last one."""
@@ -39,8 +39,8 @@ def with_evidence(answer: Answer, reader: CachedReader) -> Answer:
     """
     if answer.state == FINE and not answer.intended:
         with suppress(ForbiddenError, NotFoundError):
-            answer = glance(answer, reader)
-    return guard_commands(_with_evidence(answer, reader, set()), reader)
+            answer = with_logged_errors(answer, reader)
+    return drop_conflicting_fixes(_with_evidence(answer, reader, set()), reader)
 
 
 def _with_evidence(answer: Answer, reader: CachedReader, told: set[object]) -> Answer:
@@ -49,25 +49,25 @@ def _with_evidence(answer: Answer, reader: CachedReader, told: set[object]) -> A
     answer = replace(answer, because=tuple(_with_evidence(a, reader, told) for a in answer.because))
     about = answer.about
     if answer.container and not answer.output and about.kind == POD:
-        pod = reader.permitted(POD, Pod, about.name, about.namespace)
-        answer = answer if pod is None else _of_container(answer, pod, reader)
+        pod = reader.get_if_permitted(POD, Pod, about.name, about.namespace)
+        answer = answer if pod is None else _with_container_evidence(answer, pod, reader)
     with suppress(ForbiddenError, NotFoundError):
-        answer = _with_changes(answer, reader, told)
+        answer = _with_recent_changes(answer, reader, told)
         is_own = about.kind == POD and answer.state == BROKEN and answer.culprit is None
-        if is_own and _is_outdated(about, reader):
+        if is_own and _has_outdated_revision(about, reader):
             helps = (
                 "delete the pod: it is older than its StatefulSet's template, which may be right"
             )
-            answer = replace(answer, helps=helps, fix=delete_pod(about, reader))
+            answer = replace(answer, helps=helps, fix=delete_pod_fix(about, reader))
     return answer
 
 
-def _is_outdated(pod: Ref, reader: CachedReader) -> bool:
+def _has_outdated_revision(pod: Ref, reader: CachedReader) -> bool:
     """Tell whether `pod`'s StatefulSet would recreate it from a newer template revision."""
-    meta, above = meta_of(pod, reader), owners(pod, reader)
+    meta, above = meta_of(pod, reader), owner_chain(pod, reader)
     if meta is None or [each.kind for each in above] != [STATEFUL_SET]:
         return False
-    owner = reader.one(STATEFUL_SET, StatefulSet, above[0].name, pod.namespace)
+    owner = reader.get_object(STATEFUL_SET, StatefulSet, above[0].name, pod.namespace)
     if owner is None or not owner.status.update_revision:
         return False
     rolling, number = owner.spec.update_strategy.rolling_update, pod.name.rpartition("-")[2]
@@ -75,13 +75,15 @@ def _is_outdated(pod: Ref, reader: CachedReader) -> bool:
     return not kept and meta.labels.get("controller-revision-hash") != owner.status.update_revision
 
 
-def _with_changes(answer: Answer, reader: CachedReader, told: set[object]) -> Answer:
+def _with_recent_changes(answer: Answer, reader: CachedReader, told: set[object]) -> Answer:
     told.update((each.about.kind, each.about.name) for each in answer.evidence if each.about)
     for found in last_changes(answer, reader):
-        if isinstance(found, Unknown):
+        if isinstance(found, UnavailableEvidence):
             if answer.checked and (found.why or not reader.is_wherry):
                 checked = tuple(each for each in answer.checked if each != _CHANGES)
-                answer = _unchecked(replace(answer, checked=checked), "recent changes", found)
+                answer = _with_unchecked_note(
+                    replace(answer, checked=checked), "recent changes", found
+                )
         elif (found.about and (found.about.kind, found.about.name)) not in told:
             told.add(found.about and (found.about.kind, found.about.name))
             answer = replace(answer, evidence=(*answer.evidence, found))
@@ -95,60 +97,64 @@ def _with_changes(answer: Answer, reader: CachedReader, told: set[object]) -> An
 _CHANGES: Final = "recent changes"
 
 
-def _unchecked(answer: Answer, what: str, unknown: Unknown) -> Answer:
+def _with_unchecked_note(answer: Answer, what: str, unknown: UnavailableEvidence) -> Answer:
     if not unknown.why:
         return answer
     return replace(answer, unchecked=(*answer.unchecked, f"{what} ({unknown.why})"))
 
 
-def _status_of(answer: Answer, pod: Pod) -> ContainerStatus | None:
+def _container_status(answer: Answer, pod: Pod) -> ContainerStatus | None:
     statuses = (*pod.status.init_container_statuses, *pod.status.container_statuses)
     return next((each for each in statuses if each.name == answer.container), None)
 
 
-def _is_of_last_run(answer: Answer, status: ContainerStatus) -> bool:
+def _needs_previous_log(answer: Answer, status: ContainerStatus) -> bool:
     """Tell whether the output that explains an answer is that of the container's previous run."""
     is_current = status.state.terminated or (status.state.running and answer.reason in _RUNS)
     return status.last_state.terminated is not None and not is_current
 
 
-def output_path(answer: Answer, pod: Pod) -> str:
+def evidence_log_path(answer: Answer, pod: Pod) -> str:
     """Return the API path of the output that `with_evidence` adds to a pod's answer, or ""."""
-    if (status := _status_of(answer, pod)) is None:
+    if (status := _container_status(answer, pod)) is None:
         return ""
-    return output.log_path(pod, status.name, previous=_is_of_last_run(answer, status))
+    return output.log_path(pod, status.name, previous=_needs_previous_log(answer, status))
 
 
-def _of_container(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
-    if (status := _status_of(answer, pod)) is None:
+def _with_container_evidence(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
+    if (status := _container_status(answer, pod)) is None:
         return answer
     end = status.state.terminated or status.last_state.terminated
-    read = output.lines_of(pod, status.name, reader, previous=_is_of_last_run(answer, status))
-    lines = [] if isinstance(read, Unknown) else read
-    lines += output.split(end.message) if end else ()
-    answer = replace(answer, output=output.telling(lines))
-    if isinstance(read, Unknown):
-        answer = _unchecked(answer, "its output", read)
-    manifest = Manifest.of(pod.metadata, status.name, reader)
+    read = output.read_log_lines(
+        pod, status.name, reader, previous=_needs_previous_log(answer, status)
+    )
+    lines = [] if isinstance(read, UnavailableEvidence) else read
+    lines += output.split_log_lines(end.message) if end else ()
+    answer = replace(answer, output=output.pick_informative_lines(lines))
+    if isinstance(read, UnavailableEvidence):
+        answer = _with_unchecked_note(answer, "its output", read)
+    manifest = ContainerManifest.from_pod(pod.metadata, status.name, reader)
     if answer.reason == "ProbeFailed" and status.state.running:
-        answer, is_explained = _probed_port(answer, pod, manifest, reader)
+        answer, is_explained = _with_probe_port_evidence(answer, pod, manifest, reader)
         if is_explained:
             return answer
     if answer.reason in ("OOMKilled", "Starting"):
         return answer
     if (
         answer.reason == "ContainerExited"
-        and not output.errors(lines)
+        and not output.last_error_lines(lines)
         and (clue := find_silent_clue(manifest))
     ):
-        return _explained(answer, "output", clue)
-    return _with_clue(answer, pod, manifest, lines, reader, read=not isinstance(read, Unknown))
+        return _with_clue_as_cause(answer, "output", clue)
+    return _with_clue(
+        answer, pod, manifest, lines, reader, read=not isinstance(read, UnavailableEvidence)
+    )
 
 
 def _with_clue(
     answer: Answer,
     pod: Pod,
-    manifest: Manifest,
+    manifest: ContainerManifest,
     lines: Sequence[str],
     reader: CachedReader,
     *,
@@ -156,19 +162,21 @@ def _with_clue(
 ) -> Answer:
     # A blocked connection is certain, so it comes first if the program speaks of the network.
     networked = any(map(NETWORK_ERROR.search, answer.output))
-    call = blocked_call(pod, manifest, answer.output, reader) if networked else None
+    call = find_blocked_call(pod, manifest, answer.output, reader) if networked else None
     clue = None if call else find_clue(answer.output, manifest)
-    if not (networked or clue or output.errors(lines)):
-        call = blocked_call(pod, manifest, answer.output, reader)
+    if not (networked or clue or output.last_error_lines(lines)):
+        call = find_blocked_call(pod, manifest, answer.output, reader)
     if known := call or clue:
-        return _explained(answer, "connection" if call else "output", known)
-    if answer.reason == "ContainerExited" and (odd := odd_setting(manifest)):
-        return _explained(answer, "output", replace(odd, is_guess=True))
-    if answer.reason in ("ContainerExited", "Initializing") and output.errors(answer.output):
-        answer = replace(answer, error=output.errors(answer.output)[-1].strip())
+        return _with_clue_as_cause(answer, "connection" if call else "output", known)
+    if answer.reason == "ContainerExited" and (odd := find_suspicious_setting(manifest)):
+        return _with_clue_as_cause(answer, "output", replace(odd, is_guess=True))
+    if answer.reason in ("ContainerExited", "Initializing") and output.last_error_lines(
+        answer.output
+    ):
+        answer = replace(answer, error=output.last_error_lines(answer.output)[-1].strip())
     if not answer.logs or not read:
         return answer
-    if output.errors(lines):
+    if output.last_error_lines(lines):
         return replace(
             answer, helps=f"fix the error that the program reports; its whole output: {answer.logs}"
         )
@@ -188,31 +196,35 @@ def _with_clue(
     )
 
 
-def _explained(answer: Answer, source: Literal["output", "connection"], clue: Clue) -> Answer:
+def _with_clue_as_cause(
+    answer: Answer, source: Literal["output", "connection"], clue: Clue
+) -> Answer:
     found = Evidence(source, clue.text, is_cause=True, is_guess=clue.is_guess)
     answer = replace(answer, evidence=(*answer.evidence, found))
     return replace(answer, helps=clue.helps, fix=clue.fix) if clue.helps else answer
 
 
-def _probed_port(
-    answer: Answer, pod: Pod, manifest: Manifest, reader: CachedReader
+def _with_probe_port_evidence(
+    answer: Answer, pod: Pod, manifest: ContainerManifest, reader: CachedReader
 ) -> tuple[Answer, bool]:
     """Add evidence on the port of a failing probe; also tell whether the pod listens on others."""
-    probe = Probe.of(answer.probe or "Readiness", manifest)
+    probe = Probe.from_event_message(answer.probe or "Readiness", manifest)
     if not probe.port or "statuscode" in answer.probe:
         return answer, False
     found = sockets.sockets_of(pod, reader)
-    if isinstance(found, Unknown):
-        return _unchecked(answer, "where it listens", found), False
+    if isinstance(found, UnavailableEvidence):
+        return _with_unchecked_note(answer, "where it listens", found), False
     field = f"{probe.field}.{probe.handler}.port"
-    deaf = sockets.deafness(pod, probe.port, "TCP", field, found, reader)
+    deaf = sockets.explain_not_listening(pod, probe.port, "TCP", field, found, reader)
     is_explained = bool(deaf and deaf.elsewhere)
     seen = Evidence(
-        "sockets", f"it {deaf.text if deaf else sockets.listed(found)}", is_cause=is_explained
+        "sockets",
+        f"it {deaf.text if deaf else sockets.format_sockets(found)}",
+        is_cause=is_explained,
     )
     answer = replace(answer, evidence=(seen,))
     if deaf and found:
         answer = replace(
-            answer, helps=deaf.helps, fix=probe.move_to(deaf.port) if deaf.port else None
+            answer, helps=deaf.helps, fix=probe.change_port_fix(deaf.port) if deaf.port else None
         )
     return answer, is_explained

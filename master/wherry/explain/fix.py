@@ -18,7 +18,7 @@ from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError
 from wherry.control.explanation import Fix, Ref, Write
-from wherry.explain.owners import meta_of, owners
+from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
 
@@ -45,44 +45,46 @@ class Remedy(NamedTuple):
     fix: Fix | None = None
 
 
-def make(reader: CachedReader, *writes: Write, caution: str = "") -> Fix | None:
+def make_fix(reader: CachedReader, *writes: Write, caution: str = "") -> Fix | None:
     """Return the fix that consists of `writes`, with what would undo the first."""
     if reader.is_past or not all(each.about.name.isprintable() for each in writes):
         return None
     lasts = writes[0].verb in ("create", "restart") or writes[0].about.kind == k.POD
-    return Fix(writes, caution, "" if lasts else _manager(writes[0].about, reader))
+    return Fix(writes, caution, "" if lasts else _describe_manager(writes[0].about, reader))
 
 
-def patch(
+def patch_fix(
     ref: Ref, body: Json, reader: CachedReader, *arguments: str, caution: str = ""
 ) -> Fix | None:
     """Return a strategic merge patch; `arguments` name a shorter command with the same effect."""
-    return make(reader, Write("patch", ref, body, arguments=arguments), caution=caution)
+    return make_fix(reader, Write("patch", ref, body, arguments=arguments), caution=caution)
 
 
-def scale(ref: Ref, replicas: int, reader: CachedReader, caution: str = "") -> Fix | None:
+def scale_fix(ref: Ref, replicas: int, reader: CachedReader, caution: str = "") -> Fix | None:
     """Return `kubectl scale` for a workload."""
     body = {"spec": {"replicas": replicas}}
-    return patch(ref, body, reader, "scale", target(ref), f"--replicas={replicas}", caution=caution)
+    return patch_fix(
+        ref, body, reader, "scale", kubectl_target(ref), f"--replicas={replicas}", caution=caution
+    )
 
 
-def set_fields(
+def set_fields_fix(
     ref: Ref, values: Mapping[str, Any], reader: CachedReader, caution: str = ""
 ) -> Fix | None:
     """Return a JSON patch that sets fields such as `spec.ports[0].targetPort`."""
-    return _rolled_out([ref], operations(values), reader, caution)
+    return _patch_with_rollout([ref], json_patch_operations(values), reader, caution)
 
 
-def operations(values: Mapping[str, Any]) -> list[Json]:
-    """Return the JSON patch for `set_fields`."""
+def json_patch_operations(values: Mapping[str, Any]) -> list[Json]:
+    """Return the JSON patch for `set_fields_fix`."""
     pointers = ("/" + "/".join(re.findall(r"\w+", field)) for field in values)
     pairs = zip(pointers, values.values(), strict=True)
     return [{"op": "add", "path": pointer, "value": value} for pointer, value in pairs]
 
 
-def delete(ref: Ref, caution: str, reader: CachedReader) -> Fix | None:
+def delete_fix(ref: Ref, caution: str, reader: CachedReader) -> Fix | None:
     """Return `kubectl delete`; `caution` says what is lost."""
-    return make(reader, Write("delete", ref), caution=caution)
+    return make_fix(reader, Write("delete", ref), caution=caution)
 
 
 def workload_of(ref: Ref, reader: CachedReader) -> tuple[Ref, Json] | None:
@@ -90,14 +92,14 @@ def workload_of(ref: Ref, reader: CachedReader) -> tuple[Ref, Json] | None:
 
     Return None if it cannot be read, or if another controller would make it again as it is.
     """
-    top = [ref, *owners(ref, reader)][-1]
+    top = [ref, *owner_chain(ref, reader)][-1]
     meta = meta_of(top, reader)
     if meta is None or (meta.controller and top.kind in (k.POD, k.REPLICA_SET, k.JOB)):
         return None
-    return top, reader.json(top.kind, top.name, top.namespace) or {}
+    return top, reader.get_json(top.kind, top.name, top.namespace) or {}
 
 
-def in_template(
+def pod_template_fix(
     ref: Ref, change: Callable[[Json], Json], reader: CachedReader, caution: str = ""
 ) -> Fix | None:
     """Return the fix that patches the pod spec of `ref`'s workload with `change(that spec)`.
@@ -115,7 +117,7 @@ def in_template(
         return None
     for key in reversed(path):
         body = {key: body}
-    return _rolled_out([ref, *owners(ref, reader)], body, reader, caution)
+    return _patch_with_rollout([ref, *owner_chain(ref, reader)], body, reader, caution)
 
 
 def _is_applied(change: Any, value: Any) -> bool:
@@ -126,7 +128,7 @@ def _is_applied(change: Any, value: Any) -> bool:
     return bool(change == value)
 
 
-def _rolled_out(
+def _patch_with_rollout(
     chain: Sequence[Ref], body: Json | list[Json], reader: CachedReader, caution: str
 ) -> Fix | None:
     """Return a patch of the last of `chain`, with the deletions that make it reach the pods."""
@@ -150,7 +152,7 @@ def _rolled_out(
         body,
         "json" if isinstance(body, list) else "strategic",
     )
-    stale = [*_kept_pods(top, reader), *(each for each in chain[:-1] if each.kind == k.JOB)]
+    stale = [*_pods_not_replaced(top, reader), *(each for each in chain[:-1] if each.kind == k.JOB)]
     notes = [caution] if caution else []
     if is_fixed:
         notes.append(f"that field cannot be changed, so this deletes {top} and creates it again")
@@ -159,17 +161,19 @@ def _rolled_out(
         notes.append(
             f"this also deletes {names}, which {top} would keep; its logs and emptyDirs are lost"
         )
-    return make(reader, first, *(Write("delete", each) for each in stale), caution="; ".join(notes))
+    return make_fix(
+        reader, first, *(Write("delete", each) for each in stale), caution="; ".join(notes)
+    )
 
 
-def _kept_pods(workload: Ref, reader: CachedReader) -> Iterator[Ref]:
+def _pods_not_replaced(workload: Ref, reader: CachedReader) -> Iterator[Ref]:
     """Yield the pods that a workload does not replace when its template changes."""
     if workload.kind not in (k.STATEFUL_SET, k.DAEMON_SET, k.REPLICA_SET, k.REPLICATION_CONTROLLER):
         return
     with suppress(ForbiddenError):
-        whole = reader.json(workload.kind, workload.name, workload.namespace) or {}
+        whole = reader.get_json(workload.kind, workload.name, workload.namespace) or {}
         rolls = whole.get("spec", {}).get("updateStrategy", {}).get("type") == "RollingUpdate"
-        for pod in reader.all(k.POD, Pod, workload.namespace):
+        for pod in reader.list_objects(k.POD, Pod, workload.namespace):
             owner = pod.metadata.controller
             is_stuck = not pod.ready and workload.kind == k.STATEFUL_SET
             if (
@@ -180,18 +184,18 @@ def _kept_pods(workload: Ref, reader: CachedReader) -> Iterator[Ref]:
                 yield Ref.of(k.POD, pod.metadata)
 
 
-def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
+def stable_pod_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return a pod's labels without those that differ between the pods of a workload."""
     return {key: value for key, value in labels.items() if not _GENERATED.search(key)}
 
 
-def _manager(ref: Ref, reader: CachedReader) -> str:
+def _describe_manager(ref: Ref, reader: CachedReader) -> str:
     """Say what manages an object, and would undo a change; "" if nothing is known to."""
     if (meta := meta_of(ref, reader)) is None:
         return ""
     if owner := meta.controller:
         return f"{owner.kind.lower()}/{owner.name} owns {ref}, and may undo this: change it there"
-    whole = reader.json(ref.kind, ref.name, ref.namespace) or {}
+    whole = reader.get_json(ref.kind, ref.name, ref.namespace) or {}
     entries = whole.get("metadata", {}).get("managedFields", ())
     marks = {f"applied by {e.get('manager')}": "" for e in entries if e.get("operation") == "Apply"}
     marks |= meta.labels | meta.annotations
@@ -199,17 +203,17 @@ def _manager(ref: Ref, reader: CachedReader) -> str:
     return next((f"{text}, or its next update may undo this" for text in found), "")
 
 
-def target(ref: Ref) -> str:
+def kubectl_target(ref: Ref) -> str:
     """Return the word by which kubectl finds an object, such as `deployment/web`."""
     return str(ref) if ref.kind in k.KINDS else f"{ref.kind.qualified}/{ref.name}"
 
 
-def command(fix: Fix, flags: Sequence[str] = ()) -> str:
+def format_fix_command(fix: Fix, flags: Sequence[str] = ()) -> str:
     """Return a fix as one line for a POSIX shell; `flags`, such as `--context`, go to each kubectl."""
-    return " && ".join(_command(each, flags) for each in fix.writes)
+    return " && ".join(_format_write_command(each, flags) for each in fix.writes)
 
 
-def _command(write: Write, flags: Sequence[str]) -> str:
+def _format_write_command(write: Write, flags: Sequence[str]) -> str:
     about, body = write.about, json.dumps(write.body, separators=(",", ":"))
 
     def kubectl(verb: Sequence[str], *more: str) -> str:
@@ -219,7 +223,7 @@ def _command(write: Write, flags: Sequence[str]) -> str:
     if write.arguments:
         return kubectl(write.arguments)
     kind = () if write.patch_type == "strategic" else (f"--type={write.patch_type}",)
-    patching = kubectl(("patch", target(about)), *kind, "-p", body)
+    patching = kubectl(("patch", kubectl_target(about)), *kind, "-p", body)
     match write.verb:
         case "patch":
             return patching
@@ -230,7 +234,8 @@ def _command(write: Write, flags: Sequence[str]) -> str:
         case "delete":
             # kubectl may wait for ever if a StatefulSet creates the pod again at once.
             return kubectl(
-                ("delete", target(about)), *(["--wait=false"] if about.kind == k.POD else [])
+                ("delete", kubectl_target(about)),
+                *(["--wait=false"] if about.kind == k.POD else []),
             )
         case "restart" | "undo":
-            return kubectl(("rollout", write.verb, target(about)))
+            return kubectl(("rollout", write.verb, kubectl_target(about)))

@@ -10,7 +10,7 @@ from typing import Final
 
 from wherry.control.explanation import FINE, Ref
 from wherry.explain.answer import Answer
-from wherry.explain.owners import meta_of, owners
+from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
 
 INTENDED: Final = "wherry.io/intended"
@@ -28,19 +28,21 @@ OWN_CAUSES: Final = (
 a missing pull secret."""
 
 
-def with_marks(answer: Answer, reader: CachedReader, above: frozenset[str] = frozenset()) -> Answer:
+def apply_intended_annotation(
+    answer: Answer, reader: CachedReader, above: frozenset[str] = frozenset()
+) -> Answer:
     """Return `answer` with the problems listed in `wherry.io/intended` turned to `fine`.
 
     `above` holds the reasons that the annotations of enclosing answers have marked.
     """
     if answer.state == FINE:
         return answer
-    marks = above | _marks(answer.about, reader)
+    marks = above | _intended_reasons(answer.about, reader)
     if answer.culprit is not None:
-        marks |= _marks(answer.culprit, reader)
+        marks |= _intended_reasons(answer.culprit, reader)
     if marks & {answer.reason, "*"}:
-        return _as_intended(answer)
-    because = tuple(with_marks(each, reader, marks) for each in answer.because)
+        return _mark_as_intended(answer)
+    because = tuple(apply_intended_annotation(each, reader, marks) for each in answer.because)
     if because == answer.because:
         return answer
     inherited = any(each.state == answer.state for each in answer.because)
@@ -54,12 +56,14 @@ def with_marks(answer: Answer, reader: CachedReader, above: frozenset[str] = fro
     )
 
 
-def _as_intended(answer: Answer) -> Answer:
-    because = tuple(each if each.state == FINE else _as_intended(each) for each in answer.because)
+def _mark_as_intended(answer: Answer) -> Answer:
+    because = tuple(
+        each if each.state == FINE else _mark_as_intended(each) for each in answer.because
+    )
     return replace(answer, state=FINE, intended=True, helps="", fix=None, next="", because=because)
 
 
-def _marks(ref: Ref, reader: CachedReader) -> set[str]:
-    metas = filter(None, (meta_of(each, reader) for each in (ref, *owners(ref, reader))))
+def _intended_reasons(ref: Ref, reader: CachedReader) -> set[str]:
+    metas = filter(None, (meta_of(each, reader) for each in (ref, *owner_chain(ref, reader))))
     texts = (meta.annotations.get(INTENDED, "") for meta in metas)
     return {word for text in texts for word in text.replace(",", " ").split()}

@@ -14,13 +14,13 @@ SCHEDULER: Final = "kube-scheduler"
 CONTROLLERS: Final = "kube-controller-manager"
 
 
-def absent(name: str, reader: CachedReader) -> str:
+def missing_leader_message(name: str, reader: CachedReader) -> str:
     """Return a message if the leader-election Lease `name` has expired or has no holder.
 
     Return "" if the component has a leader, or if that cannot be determined.
     """
     try:
-        lease = reader.one(LEASE, Lease, name, "kube-system")
+        lease = reader.get_object(LEASE, Lease, name, "kube-system")
     except ForbiddenError:
         return ""
     if lease is None or not lease.spec.renew_time:
@@ -34,21 +34,21 @@ def absent(name: str, reader: CachedReader) -> str:
     )
 
 
-def is_known(name: str, reader: CachedReader) -> bool:
+def can_read_lease(name: str, reader: CachedReader) -> bool:
     """Tell whether the user can read the leader Lease `name`; history records no Leases."""
     try:
-        reader.one(LEASE, Lease, name, "kube-system")
+        reader.get_object(LEASE, Lease, name, "kube-system")
     except ForbiddenError:
         return False
     return True
 
 
-def explain_absent(name: str, reader: CachedReader) -> Answer | None:
+def explain_missing_leader(name: str, reader: CachedReader) -> Answer | None:
     """Return a NoLeader answer if the leader-election Lease `name` has expired, else None."""
-    if not absent(name, reader):
+    if not missing_leader_message(name, reader):
         return None
     cause = f"has expired: no {name} runs"
-    helps = reader.advice(
+    helps = reader.choose_advice(
         "check its log on the masters, and wherry status", "check its log on the control plane"
     )
     return Answer(Ref(LEASE, name, "kube-system"), BROKEN, "NoLeader", cause, helps)

@@ -13,11 +13,13 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject, Pod
 
 
-def _stale_sidecar(pod: Pod, reader: CachedReader) -> Answer | None:
+def _explain_stale_sidecar(pod: Pod, reader: CachedReader) -> Answer | None:
     if mesh.SIDECAR_LABEL not in pod.metadata.labels or pod.finished or not reader.is_wherry:
         return None
     with suppress(ForbiddenError, NotFoundError):
-        if mesh.is_off([e.metadata.name for e in reader.all(kinds.CLUSTER_ROLE_BINDING, Meta)]):
+        if mesh.is_off(
+            [e.metadata.name for e in reader.list_objects(kinds.CLUSTER_ROLE_BINDING, Meta)]
+        ):
             cause = (
                 "has a sidecar, but the add-on mesh is off: the sidecar keeps its last "
                 "configuration, and gets no new certificate"
@@ -26,27 +28,29 @@ def _stale_sidecar(pod: Pod, reader: CachedReader) -> Answer | None:
     return None
 
 
-def with_sidecar(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
+def with_stale_sidecar_finding(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
     """Add a finding to a pod's answer if it has a mesh sidecar while the mesh add-on is off."""
-    if (stale := _stale_sidecar(pod, reader)) is None:
+    if (stale := _explain_stale_sidecar(pod, reader)) is None:
         return answer
     if answer.state == FINE:
         return replace(stale, details=answer.details)
     return replace(answer, because=(*answer.because, stale))
 
 
-def leftovers(reader: CachedReader, namespace: str) -> Iterator[Answer]:
+def find_mesh_leftovers(reader: CachedReader, namespace: str) -> Iterator[Answer]:
     """Yield findings for what remains of a disabled mesh: sidecars and unenforced policies.
 
     Of the pods with a sidecar, only the first in each namespace is reported.
     """
     with suppress(ForbiddenError):
-        pods = sorted(reader.all(kinds.POD, Pod, namespace), key=lambda each: each.metadata.key)
-        stale = filter(None, (_stale_sidecar(each, reader) for each in reversed(pods)))
+        pods = sorted(
+            reader.list_objects(kinds.POD, Pod, namespace), key=lambda each: each.metadata.key
+        )
+        stale = filter(None, (_explain_stale_sidecar(each, reader) for each in reversed(pods)))
         yield from {each.about.namespace: each for each in stale}.values()
     for kind in (mesh.PEER_AUTHENTICATION, mesh.AUTHORIZATION_POLICY):
         with suppress(ForbiddenError, NotFoundError):
-            for each in reader.all(kind, AnyObject, namespace):
+            for each in reader.list_objects(kind, AnyObject, namespace):
                 if any(condition.reason == mesh.OFF for condition in each.conditions):
                     cause = "protects no new pod, because the add-on mesh is off"
                     about = Ref.of(kind, each.metadata)

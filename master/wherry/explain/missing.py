@@ -16,11 +16,11 @@ from wherry.api.objects.storage import PersistentVolume
 from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, Ref, State, Write
 from wherry.explain import fix
 from wherry.explain.answer import Answer
-from wherry.explain.claim import other_class
+from wherry.explain.claim import missing_class_remedy
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.links import maker_of
+from wherry.explain.foreign.links import find_secret_writer
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import HARMLESS, NO_TLS, OPTIONAL, Reference, references
+from wherry.explain.references import HARMLESS, NO_TLS, OPTIONAL, FieldReference, find_references
 from wherry.explain.traffic.route import controller_of
 
 _NO_CLASS: Final = "StorageClassNotFound"
@@ -37,7 +37,7 @@ _GUARDED: Final = {
 }
 
 
-def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
+def explain_missing_references(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
     """Return an answer for each object, data key or port that `obj` names but does not exist.
 
     References that the user may not read are skipped, and optional ones unless they look misspelt.
@@ -47,29 +47,29 @@ def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
     if meta["name"].startswith(_BUILT_IN_BINDINGS):
         return ()
     holder = Ref(kind, meta["name"], meta.get("namespace", ""), meta.get("uid", ""))
-    named = list(references(kind, obj, optional=True))
+    named = list(find_references(kind, obj, optional=True))
     for each in named:
         with suppress(ForbiddenError, BadRequestError):
-            if _is_of_controller(each) or (
+            if _is_controller_account(each) or (
                 each.effect == OPTIONAL and not _is_misspelt(each, named, reader)
             ):
                 continue
-            for reason, lack, remedy in _lacks(holder, each, reader):
+            for reason, lack, remedy in _find_missing_target(holder, each, reader):
                 about = Ref(each.kind, each.name, each.namespace if each.kind.namespaced else "")
                 answer = Answer(
                     about,
                     _severity(each, obj, reader),
                     reason,
-                    f"{lack}, but {_field(each, reason)} refers to it: {each.effect}",
+                    f"{lack}, but {_field_to_correct(each, reason)} refers to it: {each.effect}",
                     remedy.text,
-                    culprit=_class_of(each, reader) if reason == _NO_CLASS else None,
+                    culprit=_storage_class_ref(each, reader) if reason == _NO_CLASS else None,
                     fix=remedy.fix,
                 )
                 found.setdefault((about, lack), answer)
     return tuple(found.values())
 
 
-def _is_of_controller(subject: Reference) -> bool:
+def _is_controller_account(subject: FieldReference) -> bool:
     """Tell whether a binding names the account of one of Kubernetes' own controllers.
 
     These exist only where the controller manager runs each controller with its own credentials.
@@ -80,17 +80,21 @@ def _is_of_controller(subject: Reference) -> bool:
     return subject.field.startswith("subjects[") and subject.namespace == "kube-system" and is_own
 
 
-def _is_misspelt(optional: Reference, named: Sequence[Reference], reader: CachedReader) -> bool:
+def _is_misspelt(
+    optional: FieldReference, named: Sequence[FieldReference], reader: CachedReader
+) -> bool:
     """Tell whether an optional reference misses a ConfigMap that nothing in `named` uses."""
-    if optional.kind != k.CONFIG_MAP or reader.json(
+    if optional.kind != k.CONFIG_MAP or reader.get_json(
         optional.kind, optional.name, optional.namespace
     ):
         return False
-    names = {each.metadata.name for each in reader.all(optional.kind, Meta, optional.namespace)}
-    return bool(_close(optional.name, sorted(names - {each.name for each in named})))
+    names = {
+        each.metadata.name for each in reader.list_objects(optional.kind, Meta, optional.namespace)
+    }
+    return bool(_closest_spelling(optional.name, sorted(names - {each.name for each in named})))
 
 
-def _field(reference: Reference, reason: str) -> str:
+def _field_to_correct(reference: FieldReference, reason: str) -> str:
     """Return the path of the field to correct: the name, or its sibling for a key or port."""
     holder = reference.field.rpartition(".")[0]
     if reason == "PortNotFound":
@@ -100,20 +104,20 @@ def _field(reference: Reference, reason: str) -> str:
     return reference.field
 
 
-def _severity(reference: Reference, obj: Json, reader: CachedReader) -> State:
+def _severity(reference: FieldReference, obj: Json, reader: CachedReader) -> State:
     """Rate a dangling reference: it is a fault unless it does no harm, or another sees to it."""
     if _is_harmless(reference, obj, reader) or _is_served_anyway(reference, obj, reader):
         return HINT
     if reference.field == "roleRef.name" and not reader.is_wherry:
         return HINT  # providers bind roles of features that are off
-    if reference.kind == k.STORAGE_CLASS and _has_volume(reference.name, reader):
+    if reference.kind == k.STORAGE_CLASS and _has_pv_of_class(reference.name, reader):
         return HINT
     secret = Ref(reference.kind, reference.name, reference.namespace)
     # The maker's own answer becomes the cause, and tells whether it fails.
-    return WAITING if reference.kind == k.SECRET and maker_of(secret, reader) else BROKEN
+    return WAITING if reference.kind == k.SECRET and find_secret_writer(secret, reader) else BROKEN
 
 
-def _is_served_anyway(reference: Reference, obj: Json, reader: CachedReader) -> bool:
+def _is_served_anyway(reference: FieldReference, obj: Json, reader: CachedReader) -> bool:
     """Tell whether a controller that we do not know serves an Ingress despite this reference.
 
     It may need no IngressClass, and take its certificates from a cloud.
@@ -129,7 +133,7 @@ def _is_served_anyway(reference: Reference, obj: Json, reader: CachedReader) -> 
     )
 
 
-def _is_harmless(reference: Reference, obj: Json, reader: CachedReader) -> bool:
+def _is_harmless(reference: FieldReference, obj: Json, reader: CachedReader) -> bool:
     """Tell whether a dangling reference, such as to a pull Secret, deserves only a hint.
 
     A binding's missing subject is not harmless if the binding's own namespace has a ServiceAccount
@@ -137,71 +141,82 @@ def _is_harmless(reference: Reference, obj: Json, reader: CachedReader) -> bool:
     """
     if reference.kind == k.SERVICE_ACCOUNT and reference.effect in HARMLESS:
         here = obj["metadata"].get("namespace")
-        return not (here and reader.permitted(k.SERVICE_ACCOUNT, Meta, reference.name, here))
+        return not (here and reader.get_if_permitted(k.SERVICE_ACCOUNT, Meta, reference.name, here))
     return reference.effect in HARMLESS
 
 
-def _class_of(claim: Reference, reader: CachedReader) -> Ref:
-    found = reader.json(claim.kind, claim.name, claim.namespace) or {}
+def _storage_class_ref(claim: FieldReference, reader: CachedReader) -> Ref:
+    found = reader.get_json(claim.kind, claim.name, claim.namespace) or {}
     return Ref(k.STORAGE_CLASS, found["spec"]["storageClassName"])
 
 
-def _lacks(
-    holder: Ref, reference: Reference, reader: CachedReader
+def _find_missing_target(
+    holder: Ref, reference: FieldReference, reader: CachedReader
 ) -> Iterator[tuple[str, str, Remedy]]:
     """Yield (reason, what is missing, remedy) if the target of `holder`'s reference is lacking.
 
     The object itself may be missing, or its data key, its port or a claim's StorageClass.
     """
     kind = reference.kind
-    target = reader.json(kind, reference.name, reference.namespace)
-    if target is None and kind == k.SECRET and _is_ordered(reference, reader):
+    target = reader.get_json(kind, reference.name, reference.namespace)
+    if target is None and kind == k.SECRET and _has_managed_certificate(reference, reader):
         return  # `acme.py` says how far the order is
     if target is None:
         where = f" in namespace {reference.namespace}" if kind.namespaced else ""
-        yield "NotFound", f"does not exist{where}", _remedy(holder, reference, reader)
+        yield (
+            "NotFound",
+            f"does not exist{where}",
+            _missing_reference_remedy(holder, reference, reader),
+        )
     elif reference.key:
         keys = [*target.get("data", ()), *target.get("binaryData", ())]
         if reference.key not in keys:
-            remedy = Remedy(f"add it, or use one of its keys{_listed(keys)}")
-            if close := _close(reference.key, keys):
-                found = _corrected(holder, reference, "KeyNotFound", close, reader)
+            remedy = Remedy(f"add it, or use one of its keys{_format_value_list(keys)}")
+            if close := _closest_spelling(reference.key, keys):
+                found = _fix_reference(holder, reference, "KeyNotFound", close, reader)
                 remedy = Remedy(f"add it, or use its key {close}", found)
             yield "KeyNotFound", f"has no key {reference.key}", remedy
     elif kind == k.PERSISTENT_VOLUME_CLAIM and not target["spec"].get("volumeName"):
         name = target["spec"].get("storageClassName")
-        if name and reader.json(k.STORAGE_CLASS, name) is None and not _has_volume(name, reader):
-            remedy = other_class(Ref(kind, reference.name, reference.namespace), reader)
+        if (
+            name
+            and reader.get_json(k.STORAGE_CLASS, name) is None
+            and not _has_pv_of_class(name, reader)
+        ):
+            remedy = missing_class_remedy(Ref(kind, reference.name, reference.namespace), reader)
             yield _NO_CLASS, f"needs StorageClass {name}, which does not exist", remedy
     elif reference.port and kind == k.SERVICE and target["spec"].get("type") != "ExternalName":
         ports = target["spec"].get("ports", ())
         known = [port[field] for port in ports for field in ("port", "name") if port.get(field)]
         if reference.port not in known:
-            remedy = Remedy(f"use one of its ports{_listed(known)}")
+            remedy = Remedy(f"use one of its ports{_format_value_list(known)}")
             meant = [each for each in ports if each.get("targetPort") == reference.port] or ports
             if len(meant) == 1:
                 port = meant[0]["port"]
                 value = {"number": port} if holder.kind == k.INGRESS else port
-                found = _corrected(holder, reference, "PortNotFound", value, reader)
+                found = _fix_reference(holder, reference, "PortNotFound", value, reader)
                 remedy = Remedy(f"use the Service's port, {port}", found)
             yield "PortNotFound", f"has no port {reference.port}", remedy
 
 
-def _has_volume(class_name: str, reader: CachedReader) -> bool:
+def _has_pv_of_class(class_name: str, reader: CachedReader) -> bool:
     """Tell whether a PersistentVolume has this class, which then needs no StorageClass."""
-    volumes = reader.all(k.PERSISTENT_VOLUME, PersistentVolume)
+    volumes = reader.list_objects(k.PERSISTENT_VOLUME, PersistentVolume)
     return any(each.class_name == class_name for each in volumes)
 
 
-def _is_ordered(secret: Reference, reader: CachedReader) -> bool:
-    return reader.permitted(MANAGED_CERTIFICATE, Meta, secret.name, secret.namespace) is not None
+def _has_managed_certificate(secret: FieldReference, reader: CachedReader) -> bool:
+    return (
+        reader.get_if_permitted(MANAGED_CERTIFICATE, Meta, secret.name, secret.namespace)
+        is not None
+    )
 
 
-def _listed(values: list[Any]) -> str:
+def _format_value_list(values: list[Any]) -> str:
     return f" ({', '.join(map(str, values))})" if values else ""
 
 
-def _close(word: str, others: Sequence[str]) -> str:
+def _closest_spelling(word: str, others: Sequence[str]) -> str:
     """Return the only one of `others` that `word` may be a misspelling of, or ""."""
     plain = {each.lower().replace("_", "-"): each for each in others}
     word = word.lower().replace("_", "-")
@@ -213,8 +228,8 @@ def _close(word: str, others: Sequence[str]) -> str:
     return plain[found[0]]
 
 
-def _corrected(
-    holder: Ref, wrong: Reference, reason: str, value: object, reader: CachedReader
+def _fix_reference(
+    holder: Ref, wrong: FieldReference, reason: str, value: object, reader: CachedReader
 ) -> Fix | None:
     """Return the fix that sets `value` wherever `holder`, or its workload, has the `wrong` reference."""
     if (found := fix.workload_of(holder, reader)) is None or wrong.field.startswith(_IMMUTABLE):
@@ -222,18 +237,20 @@ def _corrected(
     owner, whole = found
     same = (
         each
-        for each in references(owner.kind, whole, optional=True)
+        for each in find_references(owner.kind, whole, optional=True)
         if (each.kind, each.name) == (wrong.kind, wrong.name)
         and (reason == "NotFound" or (each.key, each.port) == (wrong.key, wrong.port))
     )
-    values = {_field(each, reason): value for each in same}
+    values = {_field_to_correct(each, reason): value for each in same}
     if not values or any(field.endswith(".items") for field in values):
         return None
     caution = _GUARDED.get(wrong.kind, "") if reason == "NotFound" else ""
-    return fix.set_fields(owner, values, reader, caution)
+    return fix.set_fields_fix(owner, values, reader, caution)
 
 
-def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
+def _missing_reference_remedy(
+    holder: Ref, reference: FieldReference, reader: CachedReader
+) -> Remedy:
     kind, name = reference.kind, reference.name
     usual = "create it, or correct the name"
     if kind == k.RUNTIME_CLASS:
@@ -248,15 +265,17 @@ def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
             "its webhooks then no longer check or change requests, which may disable a "
             "security policy"
         )
-        return Remedy(helps, fix.delete(holder, caution, reader))
+        return Remedy(helps, fix.delete_fix(holder, caution, reader))
     try:
-        names = [each.metadata.name for each in reader.all(kind, Meta, reference.namespace)]
+        names = [
+            each.metadata.name for each in reader.list_objects(kind, Meta, reference.namespace)
+        ]
         only = names[0] if kind == k.INGRESS_CLASS and len(names) == 1 else ""
-        if close := _close(name, names) or only:
-            found = _corrected(holder, reference, "NotFound", close, reader)
+        if close := _closest_spelling(name, names) or only:
+            found = _fix_reference(holder, reference, "NotFound", close, reader)
             return Remedy(f"create it, or use {kind.kind.lower()}/{close}", found)
-        for other in reader.all(kind, Meta, fields=f"metadata.name={name}"):
-            return _elsewhere(holder, reference, other.metadata.namespace, reader)
+        for other in reader.list_objects(kind, Meta, fields=f"metadata.name={name}"):
+            return _other_namespace_remedy(holder, reference, other.metadata.namespace, reader)
         if reference.field.endswith("serviceAccountName"):
             account = {"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": name}}
             ref, arguments = (
@@ -264,7 +283,7 @@ def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
                 ("create", "serviceaccount", name),
             )
             return Remedy(
-                usual, fix.make(reader, Write("create", ref, account, arguments=arguments))
+                usual, fix.make_fix(reader, Write("create", ref, account, arguments=arguments))
             )
         own = [each for each in names if each not in ("default", "kube-root-ca.crt")]
         if kind.namespaced and 0 < len(own) <= _MAX_NAMES:
@@ -278,19 +297,21 @@ def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
     return Remedy(usual)
 
 
-def _elsewhere(holder: Ref, reference: Reference, namespace: str, reader: CachedReader) -> Remedy:
+def _other_namespace_remedy(
+    holder: Ref, reference: FieldReference, namespace: str, reader: CachedReader
+) -> Remedy:
     if not reference.field.startswith("subjects["):
         return Remedy(
             f"create it here: there is one in namespace {namespace}, which cannot be used from another"
         )
     field = f"{reference.field.removesuffix('name')}namespace"
-    if holder.namespace and reader.permitted(
+    if holder.namespace and reader.get_if_permitted(
         reference.kind, Meta, reference.name, holder.namespace
     ):
         namespace = holder.namespace
     caution = f"serviceaccount/{reference.name} of namespace {namespace} then gets the role"
     found = (
-        fix.set_fields(holder, {field: namespace}, reader, caution)
+        fix.set_fields_fix(holder, {field: namespace}, reader, caution)
         if namespace == holder.namespace
         else None
     )

@@ -22,11 +22,11 @@ from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write
 from wherry.controllers.views import Namespace, ResourceQuota
 from wherry.explain import fix
-from wherry.explain.answer import Answer, Table, event_table
+from wherry.explain.answer import Answer, DetailTable, event_table
 from wherry.explain.custom import custom_kinds
-from wherry.explain.deletion import held_by
+from wherry.explain.deletion import explain_finalizers
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.events import quoted, standing_warnings
+from wherry.explain.foreign.events import quote_events, unresolved_warnings
 from wherry.explain.foreign.status import read_status
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
@@ -36,15 +36,15 @@ IDLE: Final = "Idle"
 _SIGNING_S: Final = 60.0
 
 
-def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
+def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain an object of any kind from its status, finalizers and Warning Events.
 
     A Warning Event alone yields only a hint.
     """
     meta, conditions = obj.metadata, obj.conditions
     if meta.deleting:
-        return held_by(kind, meta, reader)
-    events, report = reader.events(meta), read_status(obj, reader.now)
+        return explain_finalizers(kind, meta, reader)
+    events, report = reader.events_for(meta), read_status(obj, reader.now)
     tell = partial(
         Answer, Ref.of(kind, meta), details=(*condition_table(conditions), *event_table(events))
     )
@@ -53,13 +53,13 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     # A warning from before the object became Ready is history.
     ready = (c.last_transition_time for c in conditions if (c.type, c.status) == ("Ready", "True"))
     since = next(ready, None) or ""
-    warnings = [each for each in standing_warnings(events) if each.date > since]
+    warnings = [each for each in unresolved_warnings(events) if each.last_seen > since]
     if report.text:
         more = [each for each in warnings if each.message.rstrip(". ") not in report.text]
-        said = f"; {quoted(more)}" if more else ""
+        said = f"; {quote_events(more)}" if more else ""
         return tell(report.state, "ConditionFailed", f"{report.text}{said}")
     if warnings:
-        return tell(HINT, "ConditionFailed", f"has a Warning Event: {quoted(warnings)}")
+        return tell(HINT, "ConditionFailed", f"has a Warning Event: {quote_events(warnings)}")
     cause = "reports no problem in its conditions" if conditions else UNREPORTED
     cause = f"is in phase {obj.phase}" if obj.phase else cause
     return tell(FINE, "Ready" if conditions else "Exists", cause)
@@ -89,13 +89,13 @@ def explain_signing_request(request: AnyObject, reader: CachedReader) -> Answer:
     return Answer(about, BROKEN if is_overdue else WAITING, "NotObserved", cause, helps)
 
 
-def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
+def condition_table(conditions: list[Condition]) -> tuple[DetailTable, ...]:
     """Return a tuple with the CONDITIONS table for `-v`; empty if there are no conditions."""
     rows = [
         (c.type, c.status, c.last_transition_time or "", f"{c.reason} {c.message}".strip())
         for c in conditions
     ]
-    return (Table("CONDITIONS", ("TYPE", "STATUS", "SINCE", "REASON"), rows),) if rows else ()
+    return (DetailTable("CONDITIONS", ("TYPE", "STATUS", "SINCE", "REASON"), rows),) if rows else ()
 
 
 def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
@@ -109,8 +109,8 @@ def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
     cause = f"has been Terminating since {meta.deletion_timestamp}"
     if told:
         cause = f"{cause}, and is not empty yet: {'; '.join(told)}"
-    if apis := stale_apis(cause):
-        remedy = _restore_discovery(apis, reader)
+    if apis := undiscoverable_api_services(cause):
+        remedy = _discovery_remedy(apis, reader)
         return Answer(
             about, BROKEN, "DiscoveryFailed", cause, remedy.text, details=details, fix=remedy.fix
         )
@@ -119,11 +119,18 @@ def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
         "namespace"
     )
     return Answer(
-        about, WAITING, "Terminating", cause, "", then, _left(told, meta.name, reader), details
+        about,
+        WAITING,
+        "Terminating",
+        cause,
+        "",
+        then,
+        _explain_remaining_object(told, meta.name, reader),
+        details,
     )
 
 
-def stale_apis(message: str) -> list[Ref]:
+def undiscoverable_api_services(message: str) -> list[Ref]:
     """Return the APIServices whose discovery has failed, by a namespace's condition."""
     stale = re.findall(
         r"([a-z0-9.-]+)/(v\w+): (?:stale GroupVersion|the server is currently unable)", message
@@ -131,38 +138,42 @@ def stale_apis(message: str) -> list[Ref]:
     return list(dict.fromkeys(Ref(API_SERVICE, f"{version}.{group}") for group, version in stale))
 
 
-def _restore_discovery(apis: Sequence[Ref], reader: CachedReader) -> Remedy:
+def _discovery_remedy(apis: Sequence[Ref], reader: CachedReader) -> Remedy:
     """Return the remedy for APIServices that do not answer; only a leftover is to be deleted."""
     gone = [each for each in apis if _is_leftover(each, reader)]
     steps = [f"repair the server of {each}" for each in apis if each not in gone]
     steps += [f"delete {each}, whose Service is gone, or install its server again" for each in gone]
     caution = "that API disappears from the whole cluster, and its objects are not cleaned up"
     writes = [Write("delete", each) for each in gone]
-    return Remedy("; ".join(steps), fix.make(reader, *writes, caution=caution) if gone else None)
+    return Remedy(
+        "; ".join(steps), fix.make_fix(reader, *writes, caution=caution) if gone else None
+    )
 
 
 def _is_leftover(api: Ref, reader: CachedReader) -> bool:
     with suppress(ForbiddenError):
-        if service := (reader.json(API_SERVICE, api.name) or {}).get("spec", {}).get("service"):
-            return reader.json(SERVICE, service["name"], service["namespace"]) is None
+        if service := (reader.get_json(API_SERVICE, api.name) or {}).get("spec", {}).get("service"):
+            return reader.get_json(SERVICE, service["name"], service["namespace"]) is None
     return False
 
 
-def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[Answer, ...]:
+def _explain_remaining_object(
+    told: Sequence[str], namespace: str, reader: CachedReader
+) -> tuple[Answer, ...]:
     """Explain the finalizers of one object that keeps a terminating namespace from going.
 
     `told` are the namespace's condition messages, which name the remaining resources.
     """
     named = {name for message in told for name in re.findall(r"(\S+) has \d+ resource", message)}
-    for kind in _kinds(named, reader):
+    for kind in _resolve_kinds(named, reader):
         with suppress(ForbiddenError, NotFoundError):
-            for obj in reader.all(kind, Meta, namespace):
+            for obj in reader.list_objects(kind, Meta, namespace):
                 if obj.metadata.deleting:
-                    return (held_by(kind, obj.metadata, reader),)
+                    return (explain_finalizers(kind, obj.metadata, reader),)
     return ()
 
 
-def _kinds(names: set[str], reader: CachedReader) -> Iterator[Kind]:
+def _resolve_kinds(names: set[str], reader: CachedReader) -> Iterator[Kind]:
     """Resolve resource names such as `pods.` or `widgets.example.com` to kinds, built-in first."""
     yield from (kind for kind in KINDS if {kind.qualified, f"{kind.plural}."} & names)
     yield from (kind for kind in custom_kinds(reader) if kind.qualified in names)
@@ -176,7 +187,7 @@ def explain_quota(quota: ResourceQuota, _reader: CachedReader) -> Answer:
     full = [name for name, has, most in rows if parse_quantity(has) >= parse_quantity(most) > 0]
     cause = f"is used up for {', '.join(full)}" if full else "has room for more"
     helps = "delete what is not needed, or raise spec.hard" if full else ""
-    details = (Table("USED", ("RESOURCE", "USED", "HARD"), rows),)
+    details = (DetailTable("USED", ("RESOURCE", "USED", "HARD"), rows),)
     return Answer(
         Ref.of(RESOURCE_QUOTA, quota.metadata),
         WAITING if full else FINE,

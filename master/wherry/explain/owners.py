@@ -26,12 +26,12 @@ _MAX_DEPTH: Final = 3
 def meta_of(ref: Ref, reader: CachedReader) -> ObjectMeta | None:
     """Return an object's metadata; None if there is no such object, or it may not be read."""
     with suppress(ForbiddenError, BadRequestError):
-        if found := reader.one(ref.kind, Meta, ref.name, ref.namespace):
+        if found := reader.get_object(ref.kind, Meta, ref.name, ref.namespace):
             return found.metadata
     return None
 
 
-def owners(ref: Ref, reader: CachedReader) -> list[Ref]:
+def owner_chain(ref: Ref, reader: CachedReader) -> list[Ref]:
     """Return the controllers of a pod or workload, such as its ReplicaSet and then the Deployment."""
     found: list[Ref] = []
     while len(found) < _MAX_DEPTH and ref.kind in (k.POD, k.REPLICA_SET, k.JOB):

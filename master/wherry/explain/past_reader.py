@@ -68,13 +68,13 @@ def reader_at(
     if when is None:
         return RestReader(config, clock, timeout_s)
 
-    async def resolved() -> float:
+    async def resolve_time() -> float:
         async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
             return parse_moment(when, (await history.required_span(api)).now)
 
     try:
         parse_moment(when, clock.now())
-        return PastReader(config, clock, asyncio.run(resolved()))
+        return PastReader(config, clock, asyncio.run(resolve_time()))
     except ValueError as error:
         raise ConfigError(f"--at: {error}") from error
     except UntrustedError as error:

@@ -57,7 +57,7 @@ ODD: Final = (msgspec.ValidationError, LookupError, TypeError, ValueError, Attri
 """What an object of an unforeseen shape may raise. It must not end the list of all the others."""
 
 
-class Reader(Protocol):
+class ClusterReader(Protocol):
     """The blocking API reads that `wherry why` needs, made with the user's own permissions.
 
     Methods raise `StatusError` and `UnavailableError`.
@@ -78,32 +78,32 @@ class Reader(Protocol):
 
 
 @runtime_checkable
-class Requester(Protocol):
-    """A `Reader` that can also send raw requests, for pod logs, sockets and history.
+class RawRequester(Protocol):
+    """A `ClusterReader` that can also send raw requests, for pod logs, sockets and history.
 
-    With a reader that cannot, such evidence is `Unknown`.
+    With a reader that cannot, such evidence is `UnavailableEvidence`.
     """
 
     def request(self, method: str, path: str) -> bytes:
         """Send a raw API request and return its body, waiting at most `REQUEST_S` seconds.
 
-        Errors are those of `Reader`.
+        Errors are those of `ClusterReader`.
         """
         ...
 
 
 @runtime_checkable
 class Discoverer(Protocol):
-    """A `Reader` that can ask API discovery, which needs no permissions."""
+    """A `ClusterReader` that can ask API discovery, which needs no permissions."""
 
-    def served(self) -> Iterable[Served]:
+    def served_kinds(self) -> Iterable[Served]:
         """Return the kinds that the cluster serves, each group's preferred version first."""
         ...
 
 
 @runtime_checkable
 class Prefetcher(Protocol):
-    """A `Reader` whose reads cost a round trip each, and that can make many side by side."""
+    """A `ClusterReader` whose reads cost a round trip each, and that can make many side by side."""
 
     @property
     def can_prefetch(self) -> bool:
@@ -121,7 +121,7 @@ class Prefetcher(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Unknown:
+class UnavailableEvidence:
     """Stands for evidence, such as a log, that could not be fetched; `why` gives the reason.
 
     `why` is "" if the reader has no such source at all.
@@ -130,17 +130,17 @@ class Unknown:
     why: str = ""
 
 
-class _Name(msgspec.Struct, frozen=True):
+class _NameMetadata(msgspec.Struct, frozen=True):
     name: str = ""
     namespace: str = ""
 
 
-class _Named(msgspec.Struct, frozen=True):
-    metadata: _Name = _Name()
+class _NamedObject(msgspec.Struct, frozen=True):
+    metadata: _NameMetadata = _NameMetadata()
 
 
 class CachedReader:
-    """A cache over a `Reader` that decodes objects, for one run of `wherry why`.
+    """A cache over a `ClusterReader` that decodes objects, for one run of `wherry why`.
 
     `thorough` asks the explanations for details of healthy objects too.
 
@@ -150,10 +150,10 @@ class CachedReader:
     """
 
     def __init__(
-        self, reader: Reader, *, thorough: bool = False, without: Iterable[Source] = ()
+        self, reader: ClusterReader, *, thorough: bool = False, without: Iterable[Source] = ()
     ) -> None:
         self._reader = reader
-        self._requester = reader if isinstance(reader, Requester) else None
+        self._requester = reader if isinstance(reader, RawRequester) else None
         self._prefetcher = (
             reader if isinstance(reader, Prefetcher) and reader.can_prefetch else None
         )
@@ -170,7 +170,7 @@ class CachedReader:
         self.odd: dict[str, None] = {}
         """The objects that could not be read or explained, each with the error."""
         self._lacking: dict[str, None] = {}
-        self._closed: dict[Hashable, Unknown] = {}
+        self._closed: dict[Hashable, UnavailableEvidence] = {}
         self._known: dict[Hashable, Any] = {}
         self._refused: dict[Hashable, ForbiddenError | NotFoundError] = {}
 
@@ -180,13 +180,17 @@ class CachedReader:
         return self._reader.now
 
     @property
-    def has_evidence(self) -> bool:
+    def can_fetch_evidence(self) -> bool:
         """Tell whether logs, sockets and the history can be asked for."""
         return self._requester is not None
 
-    def may_ask(self, source: Source) -> bool:
+    def may_request_evidence(self, source: Source) -> bool:
         """Tell whether a source of evidence is available, enabled, and below its limit of requests."""
-        return self.has_evidence and source not in self._without and source not in self.exhausted
+        return (
+            self.can_fetch_evidence
+            and source not in self._without
+            and source not in self.exhausted_sources
+        )
 
     @property
     def is_past(self) -> bool:
@@ -197,25 +201,25 @@ class CachedReader:
     def is_wherry(self) -> bool:
         """Tell whether the API server is Wherry's, and not that of another Kubernetes."""
 
-        def ask() -> bool:
+        def probe_server_version() -> bool:
             with suppress(StatusError, UnavailableError):
                 if self._requester is not None and not self.is_past:
                     version = self._requester.request("GET", "/version")
                     return b"+wherry" in version or b"gitVersion" not in version
             return True
 
-        return self.once("is wherry", ask)
+        return self.memoize("is wherry", probe_server_version)
 
-    def served(self) -> Sequence[Served] | None:
+    def served_kinds(self) -> Sequence[Served] | None:
         """Return the kinds of API discovery; None if the reader has none."""
 
-        def ask() -> Sequence[Served] | None:
+        def query_discovery() -> Sequence[Served] | None:
             with suppress(StatusError):
                 if isinstance(self._reader, Discoverer) and not self.is_past:
-                    return list(self._reader.served()) or None
+                    return list(self._reader.served_kinds()) or None
             return None
 
-        return self.once("served", ask)
+        return self.memoize("served", query_discovery)
 
     def expect_survey(self, namespace: str) -> None:
         """Let many narrow reads of one kind become one list of `namespace` ("": of all)."""
@@ -224,29 +228,31 @@ class CachedReader:
     def prefetch_lists(self, kinds: Iterable[Kind], namespace: str) -> None:
         """Start the lists that will be needed side by side, if the reader can."""
         places = dict.fromkeys((kind, namespace if kind.namespaced else "") for kind in kinds)
-        new = [place for place in places if not self._is_read(("list", *place, ""))]
+        new = [place for place in places if not self._is_cached(("list", *place, ""))]
         if self._prefetcher and new:
-            self._prefetcher.prefetch([each for each in new if self._listed(*each) is None], ())
+            self._prefetcher.prefetch(
+                [each for each in new if self._cached_by_name(*each) is None], ()
+            )
 
     def prefetch_evidence(self, source: Source, method: str, paths: Iterable[str]) -> None:
         """Send requests for evidence side by side, as many as the source has left."""
-        if self._prefetcher is None or self.is_past or not self.may_ask(source):
+        if self._prefetcher is None or self.is_past or not self.may_request_evidence(source):
             return
         if source in _ONLY_WHERRY and not self.is_wherry:
             return
-        new = (path for path in paths if not self._is_read(("request", method, path)))
+        new = (path for path in paths if not self._is_cached(("request", method, path)))
         chosen = islice(new, MAX_REQUESTS - self._requests[source])
         self._prefetcher.prefetch((), [(method, path) for path in dict.fromkeys(chosen)])
 
-    def _is_read(self, key: Hashable) -> bool:
+    def _is_cached(self, key: Hashable) -> bool:
         return key in self._known or key in self._refused
 
-    def advice(self, on_wherry: str, elsewhere: str) -> str:
+    def choose_advice(self, on_wherry: str, elsewhere: str) -> str:
         """Choose between the words for Wherry and those for any other Kubernetes."""
         return on_wherry if self.is_wherry else elsewhere
 
     @property
-    def unchecked(self) -> tuple[str, ...]:
+    def unchecked_notes(self) -> tuple[str, ...]:
         """Return what was wanted so far, and is missing for the whole run."""
         found = (
             [f"{', '.join(self._lacking)} (Kubernetes does not report this)"]
@@ -255,19 +261,23 @@ class CachedReader:
         )
         return (*found, *islice(self.odd, _MAX_ODD))
 
-    def refusals(self, but: Container[Kind] = ()) -> tuple[str, ...]:
+    def forbidden_notes(self, but: Container[Kind] = ()) -> tuple[str, ...]:
         """Return a phrase on what the user may not read, of other kinds than `but`; or nothing."""
-        names = list(dict.fromkeys(_place(*each) for each in self.forbidden if each[0] not in but))
+        names = list(
+            dict.fromkeys(
+                _format_list_scope(*each) for each in self.forbidden if each[0] not in but
+            )
+        )
         if len(names) > _MAX_REFUSALS:
             names[_MAX_REFUSALS:] = [f"{len(names) - _MAX_REFUSALS} more"]
         return (f"{', '.join(names)} (you may not read them)",) if names else ()
 
     @property
-    def exhausted(self) -> list[Source]:
+    def exhausted_sources(self) -> list[Source]:
         """Return the evidence sources, such as logs, that have exceeded `MAX_REQUESTS`."""
         return [source for source, count in self._requests.items() if count > MAX_REQUESTS]
 
-    def once(self, key: Hashable, make: Callable[[], T]) -> T:
+    def memoize(self, key: Hashable, make: Callable[[], T]) -> T:
         """Cache the result of `make` under `key`; a Forbidden or NotFound error is cached too."""
         if key in self._refused:
             raise self._refused[key].with_traceback(None)
@@ -280,46 +290,52 @@ class CachedReader:
         known: T = self._known[key]
         return known
 
-    def request(
+    def request_evidence(
         self, source: Source, method: str, path: str, *, namespace: str = "", node: str = ""
-    ) -> bytes | Unknown:
-        """Fetch evidence, such as a log, by a raw request; on failure return `Unknown`.
+    ) -> bytes | UnavailableEvidence:
+        """Fetch evidence, such as a log, by a raw request; on failure return `UnavailableEvidence`.
 
         After a refusal in a namespace, or a node that does not answer, neither is asked again.
         """
 
-        def send() -> bytes | Unknown:
+        def send() -> bytes | UnavailableEvidence:
             if self._requester is None or source in self._without:
-                return Unknown()
+                return UnavailableEvidence()
             if source in _ONLY_WHERRY and not self.is_wherry:
                 self._lacking[_ONLY_WHERRY[source]] = None
-                return Unknown()
+                return UnavailableEvidence()
             if closed := self._closed.get((source, namespace)) or self._closed.get(node):
                 return closed
             self._requests[source] += 1
             self._of_namespace[source, namespace] += 1
-            if self._requests[source] > MAX_REQUESTS and not self._has_own_share(source, namespace):
-                return Unknown(f"more than {MAX_REQUESTS} objects need it; ask for one by name")
+            if self._requests[source] > MAX_REQUESTS and not self._has_namespace_budget(
+                source, namespace
+            ):
+                return UnavailableEvidence(
+                    f"more than {MAX_REQUESTS} objects need it; ask for one by name"
+                )
             try:
                 return self._requester.request(method, path)
             except ForbiddenError as error:
-                unknown = Unknown(_REFUSALS.get(source, error.message))
+                unknown = UnavailableEvidence(_REFUSALS.get(source, error.message))
                 if namespace:
                     self._closed[source, namespace] = unknown
                 return unknown
             except (UnavailableError, BadGatewayError):
-                unknown = Unknown(f"{f'node {node}' if node else 'the server'} does not answer")
+                unknown = UnavailableEvidence(
+                    f"{f'node {node}' if node else 'the server'} does not answer"
+                )
                 self._closed[node or (source, namespace)] = unknown
                 return unknown
             except StatusError as error:
-                return Unknown(error.message)
+                return UnavailableEvidence(error.message)
 
-        answer = self.once(("request", method, path), send)
-        if isinstance(answer, Unknown):
+        answer = self.memoize(("request", method, path), send)
+        if isinstance(answer, UnavailableEvidence):
             self.unanswered.add((source, namespace))
         return answer
 
-    def _has_own_share(self, source: Source, namespace: str) -> bool:
+    def _has_namespace_budget(self, source: Source, namespace: str) -> bool:
         return (
             bool(namespace)
             and source not in _ONLY_HINTS
@@ -327,22 +343,24 @@ class CachedReader:
             and self._requests[source] <= 2 * MAX_REQUESTS
         )
 
-    def all(self, kind: Kind, view: type[V], namespace: str = "", fields: str = "") -> Sequence[V]:
+    def list_objects(
+        self, kind: Kind, view: type[V], namespace: str = "", fields: str = ""
+    ) -> Sequence[V]:
         """List the objects of `kind`, decoded as `view`, in `namespace` or in all; cached."""
         place = (kind, namespace if kind.namespaced else "", fields)
 
-        def decoded() -> Iterator[V]:
+        def decode_objects() -> Iterator[V]:
             decode = Decoder(view)
-            for raw in self.raw(*place):
+            for raw in self.list_raw(*place):
                 try:
                     yield decode(raw)
                 except msgspec.ValidationError as error:
-                    name = Decoder(_Named)(raw).metadata.name
+                    name = Decoder(_NamedObject)(raw).metadata.name
                     self.odd[f"{kind.kind.lower()}/{name} (cannot be read: {error})"] = None
 
-        return self.once(("views", *place, view), lambda: list(decoded()))
+        return self.memoize(("views", *place, view), lambda: list(decode_objects()))
 
-    def by(
+    def index_by(
         self, kind: Kind, view: type[V], namespace: str, keys: Callable[[V], Iterable[str]]
     ) -> Mapping[str, Sequence[V]]:
         """Return a cached index of the objects of `kind`, by each key that `keys` yields.
@@ -350,34 +368,40 @@ class CachedReader:
         The function `keys` is part of the cache key, so pass the same one each time.
         """
 
-        def index() -> dict[str, list[V]]:
+        def build_index() -> dict[str, list[V]]:
             found = defaultdict(list)
-            for each in self.all(kind, view, namespace):
+            for each in self.list_objects(kind, view, namespace):
                 for key in keys(each):
                     found[key].append(each)
             return dict(found)
 
-        return self.once(("index", kind, view, namespace, keys), index)
+        return self.memoize(("index", kind, view, namespace, keys), build_index)
 
-    def raw(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+    def list_raw(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
         """List the objects of `kind` as raw JSON, from the cache if a list has fetched them."""
 
         def read() -> Sequence[bytes]:
             is_by_name = fields.startswith(_BY_NAME) and not namespace
             if is_by_name or (namespace and not fields):
-                self._widen(kind, namespace)
-            if is_by_name and (everywhere := self._by_namespace(kind, "")) is not None:
+                self._list_after_many_reads(kind, namespace)
+            if is_by_name and (everywhere := self._cached_by_namespace(kind, "")) is not None:
                 name = fields.removeprefix(_BY_NAME)
                 return [listed[name] for listed in everywhere.values() if name in listed]
-            if namespace and not fields and (listed := self._listed(kind, namespace)) is not None:
+            if (
+                namespace
+                and not fields
+                and (listed := self._cached_by_name(kind, namespace)) is not None
+            ):
                 return list(listed.values())
             listing = partial(self._reader.list, kind, namespace, fields)
             # A search for a name in other namespaces is a courtesy, and no check.
-            return listing() if is_by_name else self._note_refusal(kind, namespace, listing)
+            return (
+                listing() if is_by_name else self._read_noting_forbidden(kind, namespace, listing)
+            )
 
-        return self.once(("list", kind, namespace, fields), read)
+        return self.memoize(("list", kind, namespace, fields), read)
 
-    def _note_refusal(self, kind: Kind, namespace: str, read: Callable[[], T]) -> T:
+    def _read_noting_forbidden(self, kind: Kind, namespace: str, read: Callable[[], T]) -> T:
         try:
             return read()
         except ForbiddenError:
@@ -385,14 +409,14 @@ class CachedReader:
                 self.forbidden[kind, namespace] = None
             raise
 
-    def _widen(self, kind: Kind, namespace: str) -> None:
+    def _list_after_many_reads(self, kind: Kind, namespace: str) -> None:
         """Count a narrow read; in a survey, list the kind once there were several."""
         scope = self._scope
         if scope is None or (kind.namespaced and scope not in ("", namespace)):
             return
         scope = scope if kind.namespaced else ""
         self._narrow_reads[kind] += 1
-        if self._narrow_reads[kind] != _MAX_NARROW_READS or self._is_read(
+        if self._narrow_reads[kind] != _MAX_NARROW_READS or self._is_cached(
             ("list", kind, scope, "")
         ):
             return
@@ -401,79 +425,89 @@ class CachedReader:
         with suppress(StatusError, UnavailableError):
             self._known["list", kind, scope, ""] = self._reader.list(kind, scope, fields)
 
-    def _listed(self, kind: Kind, namespace: str) -> Mapping[str, bytes] | None:
+    def _cached_by_name(self, kind: Kind, namespace: str) -> Mapping[str, bytes] | None:
         """Return the cached objects of `kind` in `namespace` by name; None if not listed yet."""
-        found = self._by_namespace(kind, "")
+        found = self._cached_by_namespace(kind, "")
         if found is None:
-            found = self._by_namespace(kind, namespace)
+            found = self._cached_by_namespace(kind, namespace)
         return None if found is None else found.get(namespace, {})
 
-    def _by_namespace(self, kind: Kind, scope: str) -> Mapping[str, Mapping[str, bytes]] | None:
+    def _cached_by_namespace(
+        self, kind: Kind, scope: str
+    ) -> Mapping[str, Mapping[str, bytes]] | None:
         """Return the cached list of `scope` by namespace and name; None if there is none."""
 
-        def index() -> dict[str, dict[str, bytes]]:
+        def build_index() -> dict[str, dict[str, bytes]]:
             found: dict[str, dict[str, bytes]] = defaultdict(dict)
-            decoder = msgspec.json.Decoder(_Named)
-            for raw in self.raw(kind, scope):
+            decoder = msgspec.json.Decoder(_NamedObject)
+            for raw in self.list_raw(kind, scope):
                 meta = decoder.decode(raw).metadata
                 found[meta.namespace][meta.name] = raw
             return found
 
         is_listed = ("list", kind, scope, "") in self._known
-        return self.once(("names", kind, scope), index) if is_listed else None
+        return self.memoize(("names", kind, scope), build_index) if is_listed else None
 
-    def _get(self, kind: Kind, name: str, namespace: str) -> bytes | None:
+    def _get_raw(self, kind: Kind, name: str, namespace: str) -> bytes | None:
         place = (kind, name, namespace if kind.namespaced else "")
-        listed = self._listed(kind, place[2])
-        if listed is None and not self._is_read(("get", *place)):
-            self._widen(kind, place[2])
-            listed = self._listed(kind, place[2])
+        listed = self._cached_by_name(kind, place[2])
+        if listed is None and not self._is_cached(("get", *place)):
+            self._list_after_many_reads(kind, place[2])
+            listed = self._cached_by_name(kind, place[2])
         if listed is not None and not (kind == SECRET and name.startswith(_HELM_RELEASE)):
             return listed.get(name)
         try:
             get = partial(self._reader.get, *place)
-            return self.once(("get", *place), lambda: self._note_refusal(kind, place[2], get))
+            return self.memoize(
+                ("get", *place), lambda: self._read_noting_forbidden(kind, place[2], get)
+            )
         except NotFoundError:
             return None
 
-    def one(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
+    def get_object(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
         """Get the named object, decoded as `view`; return None if it does not exist."""
-        raw = self._get(kind, name, namespace)
-        return None if raw is None else self.once(("decoder", view), lambda: Decoder(view))(raw)
+        raw = self._get_raw(kind, name, namespace)
+        return None if raw is None else self.memoize(("decoder", view), lambda: Decoder(view))(raw)
 
-    def permitted(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
+    def get_if_permitted(
+        self, kind: Kind, view: type[V], name: str, namespace: str = ""
+    ) -> V | None:
         """Get the named object as `view`; return None if it is missing or access is forbidden."""
         try:
-            return self.one(kind, view, name, namespace)
+            return self.get_object(kind, view, name, namespace)
         except ForbiddenError:
             return None
 
-    def json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
+    def get_json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
         """Get the named object as a dict with all fields that are not null; None if it is missing."""
-        if (raw := self._get(kind, name, namespace)) is None:
+        if (raw := self._get_raw(kind, name, namespace)) is None:
             return None
         whole = msgspec.json.decode(raw, type=dict[str, Any])
         return null_free(whole) if b"null" in raw else whole
 
-    def events(self, meta: ObjectMeta) -> Sequence[Event]:
+    def events_for(self, meta: ObjectMeta) -> Sequence[Event]:
         """Return the events about an object, the newest last; none where they may not be read."""
         namespace = meta.namespace or "default"
         try:
-            if self._listed(EVENT, namespace) is None:
-                found = self.all(EVENT, Event, namespace, f"involvedObject.name={meta.name}")
+            if self._cached_by_name(EVENT, namespace) is None:
+                found = self.list_objects(
+                    EVENT, Event, namespace, f"involvedObject.name={meta.name}"
+                )
             else:
-                found = self.by(EVENT, Event, namespace, _involved).get(meta.name, ())
+                found = self.index_by(EVENT, Event, namespace, _involved_object_key).get(
+                    meta.name, ()
+                )
         except (ForbiddenError, NotFoundError):
             return ()
         own = (event for event in found if event.involved_object.uid in ("", meta.uid, meta.name))
-        return sorted(own, key=lambda event: (event.date, event.metadata.name))
+        return sorted(own, key=lambda event: (event.last_seen, event.metadata.name))
 
 
-def _place(kind: Kind, namespace: str) -> str:
+def _format_list_scope(kind: Kind, namespace: str) -> str:
     if not kind.namespaced:
         return kind.plural
     return f"{kind.plural} in {namespace or 'all namespaces'}"
 
 
-def _involved(event: Event) -> tuple[str]:
+def _involved_object_key(event: Event) -> tuple[str]:
     return (event.involved_object.name,)

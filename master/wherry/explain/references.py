@@ -30,7 +30,7 @@ _BY_NAME: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Reference:
+class FieldReference:
     """A reference from `field` to another object, and the `effect` if that is missing.
 
     It may also require a `key` in the target's data, or a `port` of a Service.
@@ -46,7 +46,7 @@ class Reference:
 
 
 @dataclass(frozen=True, slots=True)
-class _Row:
+class _ReferenceRule:
     """A row in the table of references: the path of a field that names an object of `kind`.
 
     Sibling fields may give the kind, namespace, key and port, or mark the reference `optional`.
@@ -73,107 +73,121 @@ HARMLESS: Final = (OPTIONAL, _NO_LOGIN, _NO_NAMES, _NO_SUBJECT)
 rights."""
 
 
-def _below(prefix: str, *rows: _Row) -> list[_Row]:
-    return [_Row(f"{prefix}.{row.path}", row.kind, row.effect) for row in rows]
+def _prefix_rules(prefix: str, *rows: _ReferenceRule) -> list[_ReferenceRule]:
+    return [_ReferenceRule(f"{prefix}.{row.path}", row.kind, row.effect) for row in rows]
 
 
 _CONTAINER: Final = (
-    _Row("env.*.valueFrom.configMapKeyRef.name", k.CONFIG_MAP, _NO_START),
-    _Row("env.*.valueFrom.secretKeyRef.name", k.SECRET, _NO_START),
-    _Row("envFrom.*.configMapRef.name", k.CONFIG_MAP, _NO_START),
-    _Row("envFrom.*.secretRef.name", k.SECRET, _NO_START),
+    _ReferenceRule("env.*.valueFrom.configMapKeyRef.name", k.CONFIG_MAP, _NO_START),
+    _ReferenceRule("env.*.valueFrom.secretKeyRef.name", k.SECRET, _NO_START),
+    _ReferenceRule("envFrom.*.configMapRef.name", k.CONFIG_MAP, _NO_START),
+    _ReferenceRule("envFrom.*.secretRef.name", k.SECRET, _NO_START),
 )
 _POD: Final = (
-    _Row("serviceAccountName", k.SERVICE_ACCOUNT, _NO_POD),
-    _Row("priorityClassName", k.PRIORITY_CLASS, _NO_POD),
-    _Row("runtimeClassName", k.RUNTIME_CLASS, _NO_POD),
-    _Row("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),
-    _Row("resourceClaims.*.resourceClaimName", k.RESOURCE_CLAIM, _NO_START),
-    _Row("resourceClaims.*.resourceClaimTemplateName", k.RESOURCE_CLAIM_TEMPLATE, _NO_START),
-    *_below("initContainers.*", *_CONTAINER),
-    *_below("containers.*", *_CONTAINER),
-    *_below(
+    _ReferenceRule("serviceAccountName", k.SERVICE_ACCOUNT, _NO_POD),
+    _ReferenceRule("priorityClassName", k.PRIORITY_CLASS, _NO_POD),
+    _ReferenceRule("runtimeClassName", k.RUNTIME_CLASS, _NO_POD),
+    _ReferenceRule("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),
+    _ReferenceRule("resourceClaims.*.resourceClaimName", k.RESOURCE_CLAIM, _NO_START),
+    _ReferenceRule(
+        "resourceClaims.*.resourceClaimTemplateName", k.RESOURCE_CLAIM_TEMPLATE, _NO_START
+    ),
+    *_prefix_rules("initContainers.*", *_CONTAINER),
+    *_prefix_rules("containers.*", *_CONTAINER),
+    *_prefix_rules(
         "volumes.*",
-        _Row("configMap.name", k.CONFIG_MAP, _NO_START),
-        _Row("secret.secretName", k.SECRET, _NO_START),
-        _Row("projected.sources.*.configMap.name", k.CONFIG_MAP, _NO_START),
-        _Row("projected.sources.*.secret.name", k.SECRET, _NO_START),
-        _Row("persistentVolumeClaim.claimName", k.PERSISTENT_VOLUME_CLAIM, _NO_START),
-        _Row("ephemeral.volumeClaimTemplate.spec.storageClassName", k.STORAGE_CLASS, _NO_START),
-        _Row("csi.nodePublishSecretRef.name", k.SECRET, _NO_START),
+        _ReferenceRule("configMap.name", k.CONFIG_MAP, _NO_START),
+        _ReferenceRule("secret.secretName", k.SECRET, _NO_START),
+        _ReferenceRule("projected.sources.*.configMap.name", k.CONFIG_MAP, _NO_START),
+        _ReferenceRule("projected.sources.*.secret.name", k.SECRET, _NO_START),
+        _ReferenceRule("persistentVolumeClaim.claimName", k.PERSISTENT_VOLUME_CLAIM, _NO_START),
+        _ReferenceRule(
+            "ephemeral.volumeClaimTemplate.spec.storageClassName", k.STORAGE_CLASS, _NO_START
+        ),
+        _ReferenceRule("csi.nodePublishSecretRef.name", k.SECRET, _NO_START),
     ),
 )
-_TEMPLATE: Final = _below("spec.template.spec", *_POD, _Row("nodeName", k.NODE, _NO_START))
+_TEMPLATE: Final = _prefix_rules(
+    "spec.template.spec", *_POD, _ReferenceRule("nodeName", k.NODE, _NO_START)
+)
 _BINDING: Final = (
-    _Row("roleRef.name", None, "the binding grants nothing"),
-    _Row("subjects.*.name", None, _NO_SUBJECT),
+    _ReferenceRule("roleRef.name", None, "the binding grants nothing"),
+    _ReferenceRule("subjects.*.name", None, _NO_SUBJECT),
 )
-_WEBHOOKS: Final = (_Row("webhooks.*.clientConfig.service.name", k.SERVICE, "its calls fail"),)
+_WEBHOOKS: Final = (
+    _ReferenceRule("webhooks.*.clientConfig.service.name", k.SERVICE, "its calls fail"),
+)
 _ROUTE: Final = (
-    _Row("spec.parentRefs.*.name", GATEWAY, _NOT_SERVED),
-    _Row("spec.rules.*.backendRefs.*.name", k.SERVICE, _NO_ANSWER),
+    _ReferenceRule("spec.parentRefs.*.name", GATEWAY, _NOT_SERVED),
+    _ReferenceRule("spec.rules.*.backendRefs.*.name", k.SERVICE, _NO_ANSWER),
 )
-_ROWS: Final[Mapping[str, tuple[_Row, ...] | list[_Row]]] = {
-    "pods": _below("spec", *_POD),
+_ROWS: Final[Mapping[str, tuple[_ReferenceRule, ...] | list[_ReferenceRule]]] = {
+    "pods": _prefix_rules("spec", *_POD),
     "replicationcontrollers": _TEMPLATE,
     "deployments.apps": _TEMPLATE,
     "replicasets.apps": _TEMPLATE,
     "daemonsets.apps": _TEMPLATE,
     "statefulsets.apps": (
         *_TEMPLATE,
-        _Row("spec.serviceName", k.SERVICE, _NO_NAMES),
-        _Row("spec.volumeClaimTemplates.*.spec.storageClassName", k.STORAGE_CLASS, _NO_VOLUME),
+        _ReferenceRule("spec.serviceName", k.SERVICE, _NO_NAMES),
+        _ReferenceRule(
+            "spec.volumeClaimTemplates.*.spec.storageClassName", k.STORAGE_CLASS, _NO_VOLUME
+        ),
     ),
     "jobs.batch": _TEMPLATE,
-    "cronjobs.batch": _below("spec.jobTemplate", *_TEMPLATE),
-    "serviceaccounts": (_Row("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),),
+    "cronjobs.batch": _prefix_rules("spec.jobTemplate", *_TEMPLATE),
+    "serviceaccounts": (_ReferenceRule("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),),
     "persistentvolumeclaims": (
-        _Row("spec.volumeName", k.PERSISTENT_VOLUME, _NO_VOLUME),
-        _Row("spec.dataSource.name", None, _NO_VOLUME),
+        _ReferenceRule("spec.volumeName", k.PERSISTENT_VOLUME, _NO_VOLUME),
+        _ReferenceRule("spec.dataSource.name", None, _NO_VOLUME),
     ),
     "persistentvolumes": (
-        _Row("spec.csi.nodeStageSecretRef.name", k.SECRET, "the volume is not mounted"),
-        _Row("spec.csi.nodePublishSecretRef.name", k.SECRET, "the volume is not mounted"),
+        _ReferenceRule("spec.csi.nodeStageSecretRef.name", k.SECRET, "the volume is not mounted"),
+        _ReferenceRule("spec.csi.nodePublishSecretRef.name", k.SECRET, "the volume is not mounted"),
     ),
     "horizontalpodautoscalers.autoscaling": (
-        _Row("spec.scaleTargetRef.name", None, "nothing is scaled"),
+        _ReferenceRule("spec.scaleTargetRef.name", None, "nothing is scaled"),
     ),
     "ingresses.networking.k8s.io": (
-        _Row("spec.ingressClassName", k.INGRESS_CLASS, _NOT_SERVED),
-        _Row("spec.defaultBackend.service.name", k.SERVICE, _NO_ANSWER),
-        _Row("spec.rules.*.http.paths.*.backend.service.name", k.SERVICE, _NO_ANSWER),
-        _Row("spec.tls.*.secretName", k.SECRET, NO_TLS),
+        _ReferenceRule("spec.ingressClassName", k.INGRESS_CLASS, _NOT_SERVED),
+        _ReferenceRule("spec.defaultBackend.service.name", k.SERVICE, _NO_ANSWER),
+        _ReferenceRule("spec.rules.*.http.paths.*.backend.service.name", k.SERVICE, _NO_ANSWER),
+        _ReferenceRule("spec.tls.*.secretName", k.SECRET, NO_TLS),
     ),
     "rolebindings.rbac.authorization.k8s.io": _BINDING,
     "clusterrolebindings.rbac.authorization.k8s.io": _BINDING,
     "mutatingwebhookconfigurations.admissionregistration.k8s.io": _WEBHOOKS,
     "validatingwebhookconfigurations.admissionregistration.k8s.io": _WEBHOOKS,
     "validatingadmissionpolicybindings.admissionregistration.k8s.io": (
-        _Row("spec.policyName", k.VALIDATING_ADMISSION_POLICY, "nothing is checked"),
+        _ReferenceRule("spec.policyName", k.VALIDATING_ADMISSION_POLICY, "nothing is checked"),
     ),
     "mutatingadmissionpolicybindings.admissionregistration.k8s.io": (
-        _Row("spec.policyName", k.MUTATING_ADMISSION_POLICY, "nothing is changed"),
+        _ReferenceRule("spec.policyName", k.MUTATING_ADMISSION_POLICY, "nothing is changed"),
     ),
-    "apiservices.apiregistration.k8s.io": (_Row("spec.service.name", k.SERVICE, _NO_ANSWER),),
+    "apiservices.apiregistration.k8s.io": (
+        _ReferenceRule("spec.service.name", k.SERVICE, _NO_ANSWER),
+    ),
     "customresourcedefinitions.apiextensions.k8s.io": (
-        _Row("spec.conversion.webhook.clientConfig.service.name", k.SERVICE, "conversions fail"),
+        _ReferenceRule(
+            "spec.conversion.webhook.clientConfig.service.name", k.SERVICE, "conversions fail"
+        ),
     ),
     "resourceclaims.resource.k8s.io": (
-        _Row(
+        _ReferenceRule(
             "spec.devices.requests.*.exactly.deviceClassName", k.DEVICE_CLASS, "it gets no device"
         ),
     ),
     f"gateways.{_GATEWAY_API}": (
-        _Row("spec.gatewayClassName", GATEWAY_CLASS, _NOT_SERVED),
-        _Row("spec.listeners.*.tls.certificateRefs.*.name", k.SECRET, NO_TLS),
+        _ReferenceRule("spec.gatewayClassName", GATEWAY_CLASS, _NOT_SERVED),
+        _ReferenceRule("spec.listeners.*.tls.certificateRefs.*.name", k.SECRET, NO_TLS),
     ),
     f"httproutes.{_GATEWAY_API}": _ROUTE,
     f"grpcroutes.{_GATEWAY_API}": _ROUTE,
-    f"certificates.{_CERT_MANAGER}": (_Row("spec.issuerRef.name", ISSUER, _NOT_ISSUED),),
+    f"certificates.{_CERT_MANAGER}": (_ReferenceRule("spec.issuerRef.name", ISSUER, _NOT_ISSUED),),
     "ingressroutes.traefik.io": (
-        _Row("spec.routes.*.services.*.name", k.SERVICE, _NO_ANSWER),
-        _Row("spec.routes.*.middlewares.*.name", MIDDLEWARE, _NO_ANSWER),
-        _Row("spec.tls.secretName", k.SECRET, NO_TLS),
+        _ReferenceRule("spec.routes.*.services.*.name", k.SERVICE, _NO_ANSWER),
+        _ReferenceRule("spec.routes.*.middlewares.*.name", MIDDLEWARE, _NO_ANSWER),
+        _ReferenceRule("spec.tls.secretName", k.SECRET, NO_TLS),
     ),
 }
 """The fields that refer to other objects, by the kind's qualified name. A claim's class is left
@@ -186,20 +200,22 @@ _INGRESS_ANNOTATIONS: Final = {
 _SERVICE_NAME: Final = re.compile(r"([a-z0-9-]+)\.([a-z0-9-]+)\.svc\.cluster\.local\.?")
 
 
-def references(kind: Kind, obj: Json, *, optional: bool = False) -> Iterator[Reference]:
+def find_references(kind: Kind, obj: Json, *, optional: bool = False) -> Iterator[FieldReference]:
     """Yield `obj`'s references to other objects; those marked `optional` only if asked for."""
     meta = obj["metadata"]
     namespace = meta.get("namespace", "")
     walked: dict[str, list[tuple[str, Any]]] = {"": [("", obj)]}
     for row in _ROWS.get(kind.qualified, ()):
         path, _, last = row.path.rpartition(".")
-        for field, holder in _walk(path, walked):
+        for field, holder in _values_at_path(path, walked):
             if not isinstance(holder, dict):  # a custom object may have any shape
                 continue
-            if kind == k.INGRESS and row.kind == k.SERVICE and _is_action(holder, meta):
+            if kind == k.INGRESS and row.kind == k.SERVICE and _is_annotation_backend(holder, meta):
                 continue
             if optional or not holder.get("optional"):
-                yield from _named(f"{field}{last}", holder.get(last), holder, row, namespace)
+                yield from _references_for_name(
+                    f"{field}{last}", holder.get(last), holder, row, namespace
+                )
     annotations = meta.get("annotations") or {}
     if kind in (k.INGRESS, GATEWAY):
         for key, (other, effect) in _INGRESS_ANNOTATIONS.items():
@@ -208,21 +224,23 @@ def references(kind: Kind, obj: Json, *, optional: bool = False) -> Iterator[Ref
                 name
                 and annotations.get("cert-manager.io/issuer-group", _CERT_MANAGER) == _CERT_MANAGER
             ):
-                yield Reference(f"annotation {key}", other, space or namespace, name, effect)
+                yield FieldReference(f"annotation {key}", other, space or namespace, name, effect)
     if kind == k.SERVICE and (
         alias := _SERVICE_NAME.fullmatch(obj["spec"].get("externalName", ""))
     ):
-        yield Reference("spec.externalName", kind, alias[2], alias[1], "the name does not resolve")
+        yield FieldReference(
+            "spec.externalName", kind, alias[2], alias[1], "the name does not resolve"
+        )
 
 
-def _is_action(backend: Json, ingress: Json) -> bool:
+def _is_annotation_backend(backend: Json, ingress: Json) -> bool:
     """Tell whether an Ingress's backend stands for an annotation, as a redirect of AWS' does."""
     is_named = (backend.get("port") or {}).get("name") == "use-annotation"
     keys = ingress.get("annotations") or ()
     return is_named and any(key.endswith(f".{backend.get('name')}") for key in keys)
 
 
-def _walk(path: str, walked: dict[str, list[tuple[str, Any]]]) -> list[tuple[str, Any]]:
+def _values_at_path(path: str, walked: dict[str, list[tuple[str, Any]]]) -> list[tuple[str, Any]]:
     """Return (field path, value) for each value at `path`; `*` means every list item.
 
     `walked` has the object under "", and keeps the results, since most rows share a long prefix.
@@ -230,7 +248,7 @@ def _walk(path: str, walked: dict[str, list[tuple[str, Any]]]) -> list[tuple[str
     if path not in walked:
         above, _, step = path.rpartition(".")
         found = walked[path] = []
-        for at, value in _walk(above, walked):
+        for at, value in _values_at_path(above, walked):
             if step == "*" and isinstance(value, list):
                 found += [(f"{at[:-1]}[{index}].", item) for index, item in enumerate(value)]
             elif isinstance(value, dict) and step in value:
@@ -238,7 +256,9 @@ def _walk(path: str, walked: dict[str, list[tuple[str, Any]]]) -> list[tuple[str
     return walked[path]
 
 
-def _named(field: str, name: Any, holder: Json, row: _Row, namespace: str) -> Iterator[Reference]:
+def _references_for_name(
+    field: str, name: Any, holder: Json, row: _ReferenceRule, namespace: str
+) -> Iterator[FieldReference]:
     kind = _BY_NAME.get(str(holder["kind"])) if holder.get("kind") else row.kind
     group = holder.get("group") or holder.get("apiGroup")
     if not group and "/" in str(holder.get("apiVersion")):
@@ -249,11 +269,15 @@ def _named(field: str, name: Any, holder: Json, row: _Row, namespace: str) -> It
         return
     port = holder.get("port") if kind == k.SERVICE else ""
     port = (port.get("number") or port.get("name")) if isinstance(port, dict) else port
-    items = (item for _, item in _walk("items.*", {"": [("", holder)]}) if isinstance(item, dict))
+    items = (
+        item
+        for _, item in _values_at_path("items.*", {"": [("", holder)]})
+        if isinstance(item, dict)
+    )
     keys = [holder.get("key"), *(item.get("key") for item in items)]
     space = str(holder.get("namespace") or namespace)
     for key in [each for each in keys if each] or [""]:
-        yield Reference(
+        yield FieldReference(
             field,
             kind,
             space,

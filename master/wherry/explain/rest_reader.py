@@ -22,7 +22,7 @@ _SIDE_BY_SIDE: Final = 16
 """The most requests that are under way at once; each has a connection of its own."""
 
 
-async def bounded_request(api: RestApi, method: str, path: str) -> bytes:
+async def request_with_timeout(api: RestApi, method: str, path: str) -> bytes:
     """Send a raw API request; raise UnavailableError if it takes longer than `REQUEST_S`."""
     try:
         async with asyncio.timeout(REQUEST_S):
@@ -58,15 +58,15 @@ class RestReader:
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
         path = kind.path(quote(namespace, safe=""), quote(name, safe=""))
-        return self._run(self._api.request("GET", path))
+        return self._run_blocking(self._api.request("GET", path))
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
         read = partial(self._list, kind, namespace, fields)
-        return self._run(self._take((kind, namespace, fields), read))
+        return self._run_blocking(self._prefetched_or_read((kind, namespace, fields), read))
 
     def request(self, method: str, path: str) -> bytes:
-        send = partial(bounded_request, self._api, method, path)
-        return self._run(self._take((method, path), send))
+        send = partial(request_with_timeout, self._api, method, path)
+        return self._run_blocking(self._prefetched_or_read((method, path), send))
 
     def prefetch(
         self, lists: Sequence[tuple[Kind, str]], requests: Sequence[tuple[str, str]]
@@ -75,23 +75,23 @@ class RestReader:
             (kind, namespace, ""): partial(self._list, kind, namespace, "")
             for kind, namespace in lists
         }
-        reads |= {each: partial(bounded_request, self._api, *each) for each in requests}
+        reads |= {each: partial(request_with_timeout, self._api, *each) for each in requests}
         final = (UnavailableError, ConfigError, *([ForbiddenError] if requests else []))
-        self._run(self._read_all(reads, final))
+        self._run_blocking(self._prefetch_all(reads, final))
 
-    def served(self) -> Sequence[Served]:
+    def served_kinds(self) -> Sequence[Served]:
         """Return the kinds from API discovery: core first, each group's preferred version first."""
         if not self._served:
             asking = partial(self._api.request, "GET", headers={"Accept": AGGREGATED})
             self._served = [
-                kind for path in PATHS for kind in parse_served(self._run(asking(path)))
+                kind for path in PATHS for kind in parse_served(self._run_blocking(asking(path)))
             ]
         return self._served
 
     async def _list(self, kind: Kind, namespace: str, fields: str) -> Sequence[bytes]:
         return (await self._api.list(kind, namespace, fields=fields)).items
 
-    async def _read_all(
+    async def _prefetch_all(
         self,
         reads: dict[Hashable, Callable[[], Awaitable[object]]],
         final: tuple[type[WherryError], ...],
@@ -99,7 +99,7 @@ class RestReader:
         """Keep the result or error of each read. A worker ends at an error of a `final` class."""
         left = [key for key in reversed(reads) if key not in self._prefetched]
 
-        async def work() -> None:
+        async def prefetch_worker() -> None:
             while left:
                 key = left.pop()
                 try:
@@ -112,9 +112,9 @@ class RestReader:
 
         async with asyncio.TaskGroup() as tasks:
             for _ in range(_SIDE_BY_SIDE):
-                tasks.create_task(work())
+                tasks.create_task(prefetch_worker())
 
-    async def _take(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
+    async def _prefetched_or_read(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
         """Return what `prefetch` has kept under `key`, or else read it now."""
         if key not in self._prefetched:
             try:
@@ -126,7 +126,7 @@ class RestReader:
             raise found
         return found
 
-    def _run(self, call: Coroutine[Any, Any, T]) -> T:
+    def _run_blocking(self, call: Coroutine[Any, Any, T]) -> T:
         try:
             answer = self._runner.run(call)
         except UntrustedError as error:

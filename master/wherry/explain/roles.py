@@ -15,7 +15,7 @@ _GROUPS: Final = {kind.group for kind in k.KINDS} | {"v1", "core", "apps/v1", "e
 """The `apiGroups` of rules that are checked; other groups may have resources of the same names."""
 
 
-def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_role_rules(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint for the first RBAC rule that gives a wrong resource name or API group.
 
     `obj` is a Role or ClusterRole, or a binding, whose role is then checked.
@@ -23,7 +23,7 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     role: Json | None = obj
     if "roleRef" in obj:
         kind = k.ROLE if obj["roleRef"].get("kind") == k.ROLE.kind else k.CLUSTER_ROLE
-        role = reader.json(kind, obj["roleRef"]["name"], obj["metadata"].get("namespace", ""))
+        role = reader.get_json(kind, obj["roleRef"]["name"], obj["metadata"].get("namespace", ""))
     if role is None or role["metadata"]["name"].startswith(("system:", "wherry:")):
         return
     meta, rules = role["metadata"], role.get("rules") or ()
@@ -46,6 +46,6 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
                 )
                 new = rule | {"apiGroups": [right[0][0]], "resources": [right[0][1]]}
                 caution = f"its subjects may then {', '.join(rule.get('verbs', ()))} {right[0][1]}"
-                found = fix.set_fields(about, {f"rules[{len(rules)}]": new}, reader, caution)
+                found = fix.set_fields_fix(about, {f"rules[{len(rules)}]": new}, reader, caution)
                 yield Answer(about, HINT, "UnknownResource", cause, helps, fix=found)
                 return

@@ -34,21 +34,28 @@ from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Ref
 from wherry.explain import leader, mesh
-from wherry.explain.answer import Answer, plain, ref_json, sentence, to_json, walk
-from wherry.explain.ask import judge
+from wherry.explain.answer import (
+    Answer,
+    as_sentence,
+    printable_line,
+    ref_json,
+    to_json,
+    walk_answers,
+)
+from wherry.explain.ask import explain_state
 from wherry.explain.custom import custom_kinds
 from wherry.explain.evidence import with_evidence
 from wherry.explain.foreign.events import RECENT_S
 from wherry.explain.foreign.status import is_worth_listing
-from wherry.explain.intended import INTENDED, OWN_CAUSES, with_marks
+from wherry.explain.intended import INTENDED, OWN_CAUSES, apply_intended_annotation
 from wherry.explain.observe import prefetch
-from wherry.explain.owners import WORKLOADS, owners
-from wherry.explain.pods.pod import silent_node
+from wherry.explain.owners import WORKLOADS, owner_chain
+from wherry.explain.pods.pod import describe_unavailable_node
 from wherry.explain.reader import ODD, CachedReader
 from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
-from wherry.explain.text import answer_lines, arrange, headline, unchecked_lines
+from wherry.explain.text import answer_lines, headline, split_causes_and_effects, unchecked_lines
 from wherry.explain.views import AnyObject, Pod
-from wherry.explain.workloads.workload import sort_of, unwell
+from wherry.explain.workloads.workload import failure_group_key, is_unhealthy
 
 _KINDS: Final = (
     k.POD,
@@ -93,7 +100,7 @@ _MAX_UNREAD: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class SurveyProblem:
     """One root cause in a cluster survey, with the objects that it affects (pods last)."""
 
     answer: Answer
@@ -109,31 +116,31 @@ class Survey:
     `intended` the problems that an annotation marks as deliberate.
     """
 
-    problems: tuple[Problem, ...]
+    problems: tuple[SurveyProblem, ...]
     unread: tuple[Kind, ...]
-    intended: tuple[Problem, ...] = ()
+    intended: tuple[SurveyProblem, ...] = ()
     exhausted: tuple[str, ...] = ()
     """The sources of evidence that were not asked for every object."""
     unchecked: tuple[str, ...] = ()
     selected: int | None = None
-    """How many objects a `Selection` had."""
+    """How many objects a `SurveyFilter` had."""
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class SurveyFilter:
     """The objects that a survey is limited to: those of `kinds` (none: all) that match `labels`."""
 
     kinds: tuple[Kind, ...] = ()
     labels: Callable[[Mapping[str, str]], bool] = lambda _: True
 
 
-def survey(
+def run_survey(
     reader: CachedReader,
     namespace: str = "",
     *,
     evidence: bool = True,
     custom: bool = True,
-    only: Selection | None = None,
+    only: SurveyFilter | None = None,
 ) -> Survey:
     """Find all problems in `namespace` and on the nodes, or with "" in the whole cluster.
 
@@ -145,19 +152,21 @@ def survey(
         ForbiddenError: the user may list none of the kinds there.
         NotFoundError: there is no such namespace.
     """
-    usual, by_status = _kinds(namespace, reader, custom=custom, only=only)
+    usual, by_status = _kinds_to_survey(namespace, reader, custom=custom, only=only)
     reader.expect_survey(namespace)
     reader.prefetch_lists((*usual, *_CONSULTED, *by_status), namespace)
-    read, refused = _list_all(usual, namespace, reader, is_required=bool(only and only.kinds))
-    by_status = _readable(by_status, namespace, reader, is_required=bool(only and only.kinds))
-    _check_exists(namespace, read, reader)
+    read, refused = _load_kinds(usual, namespace, reader, is_required=bool(only and only.kinds))
+    by_status = _listable_custom_kinds(
+        by_status, namespace, reader, is_required=bool(only and only.kinds)
+    )
+    _require_namespace_exists(namespace, read, reader)
     if namespace and k.NODE in read:
         with suppress(ForbiddenError):
-            reader.raw(k.EVENT, "default")  # there are those of all nodes
+            reader.list_raw(k.EVENT, "default")  # there are those of all nodes
     chosen = {
         kind: [
             each.metadata
-            for each in reader.all(kind, Meta, namespace)
+            for each in reader.list_objects(kind, Meta, namespace)
             if only is None or only.labels(each.metadata.labels)
         ]
         for kind in (*read, *by_status)
@@ -165,23 +174,23 @@ def survey(
     groups = [
         group
         for kind, metas in chosen.items()
-        for group in _to_explain(kind, metas, namespace, reader, by_status, only)
+        for group in _groups_to_explain(kind, metas, namespace, reader, by_status, only)
     ]
-    prefetch.for_checks([group[0] for group in groups], reader)
-    found = _Found(reader)
+    prefetch.prefetch_for_checks([group[0] for group in groups], reader)
+    found = _RootCauseCollector(reader)
     for name in () if only else (leader.SCHEDULER, leader.CONTROLLERS):
-        if absent := leader.explain_absent(name, reader):
-            found.note(absent)
+        if absent := leader.explain_missing_leader(name, reader):
+            found.record_root_cause(absent)
     for group in groups:
-        found.explain(group)
-    for leftover in () if only else mesh.leftovers(reader, namespace):
-        found.note(with_marks(leftover, reader))
-    result = _result(found.problems(), refused, namespace, reader, evidence=evidence)
+        found.explain_group(group)
+    for leftover in () if only else mesh.find_mesh_leftovers(reader, namespace):
+        found.record_root_cause(apply_intended_annotation(leftover, reader))
+    result = _build_survey(found.problems(), refused, namespace, reader, evidence=evidence)
     return replace(result, selected=sum(map(len, chosen.values())) if only else None)
 
 
-def _kinds(
-    namespace: str, reader: CachedReader, *, custom: bool, only: Selection | None
+def _kinds_to_survey(
+    namespace: str, reader: CachedReader, *, custom: bool, only: SurveyFilter | None
 ) -> tuple[list[Kind], list[Kind]]:
     """Return the kinds whose objects are all explained, and those that are sifted by status."""
     if only and only.kinds:
@@ -200,29 +209,31 @@ def _kinds(
     )
 
 
-def _check_exists(namespace: str, read: Sequence[Kind], reader: CachedReader) -> None:
-    if namespace and not any(reader.raw(kind, namespace) for kind in read if kind.namespaced):
+def _require_namespace_exists(namespace: str, read: Sequence[Kind], reader: CachedReader) -> None:
+    if namespace and not any(reader.list_raw(kind, namespace) for kind in read if kind.namespaced):
         with suppress(ForbiddenError):
-            if reader.one(k.NAMESPACE, Meta, namespace) is None:
+            if reader.get_object(k.NAMESPACE, Meta, namespace) is None:
                 raise NotFoundError(f'namespaces "{namespace}" not found')
 
 
-def _to_explain(
+def _groups_to_explain(
     kind: Kind,
     metas: Sequence[ObjectMeta],
     namespace: str,
     reader: CachedReader,
     by_status: Sequence[Kind],
-    only: Selection | None,
+    only: SurveyFilter | None,
 ) -> Iterator[list[Ref]]:
     """Yield the groups of objects of one kind that share an answer, without the surely fine."""
     keys, is_asked = {meta.key for meta in metas}, bool(only and only.kinds)
     if kind == k.POD:
-        pods = [pod for pod in reader.all(kind, Pod, namespace) if pod.metadata.key in keys]
-        for alike in _alike(pods, reader):
+        pods = [
+            pod for pod in reader.list_objects(kind, Pod, namespace) if pod.metadata.key in keys
+        ]
+        for alike in _group_similar_pods(pods, reader):
             yield [Ref.of(kind, pod.metadata) for pod in alike]
     elif kind in by_status and not is_asked:
-        for obj in reader.all(kind, AnyObject, namespace):
+        for obj in reader.list_objects(kind, AnyObject, namespace):
             if obj.metadata.key in keys and _is_failing(kind, obj, reader):
                 yield [Ref.of(kind, obj.metadata)]
     else:
@@ -232,8 +243,8 @@ def _to_explain(
                 yield [Ref.of(kind, meta)]
 
 
-def _result(
-    problems: Sequence[Problem],
+def _build_survey(
+    problems: Sequence[SurveyProblem],
     refused: Sequence[Kind],
     namespace: str,
     reader: CachedReader,
@@ -242,7 +253,7 @@ def _result(
 ) -> Survey:
     wrong = [each for each in problems if not each.answer.intended]
     if evidence:
-        prefetch.for_evidence([each.answer for each in wrong], reader)
+        prefetch.prefetch_for_evidence([each.answer for each in wrong], reader)
         wrong = [replace(each, answer=_with_evidence(each.answer, reader)) for each in wrong]
     here = (kind for kind, where in reader.forbidden if where == namespace and kind not in k.KINDS)
     unread = tuple(dict.fromkeys((*refused, *here)))
@@ -250,13 +261,13 @@ def _result(
         tuple(wrong),
         unread,
         tuple(each for each in problems if each.answer.intended),
-        tuple(reader.exhausted),
-        (*reader.unchecked, *reader.refusals(but=unread)),
+        tuple(reader.exhausted_sources),
+        (*reader.unchecked_notes, *reader.forbidden_notes(but=unread)),
     )
 
 
 @contextmanager
-def _surviving(ref: Ref, reader: CachedReader) -> Iterator[None]:
+def _noting_explain_errors(ref: Ref, reader: CachedReader) -> Iterator[None]:
     """Note an object whose explanation raises, so that the list goes on and names it."""
     try:
         yield
@@ -267,7 +278,7 @@ def _surviving(ref: Ref, reader: CachedReader) -> Iterator[None]:
 
 
 def _with_evidence(answer: Answer, reader: CachedReader) -> Answer:
-    with _surviving(answer.about, reader):
+    with _noting_explain_errors(answer.about, reader):
         answer = with_evidence(answer, reader)
     return answer  # noqa: RET504  # also after an error
 
@@ -281,14 +292,14 @@ def _is_failing(kind: Kind, obj: AnyObject, reader: CachedReader) -> bool:
     return is_worth_listing(obj, reader.now)
 
 
-def _readable(
+def _listable_custom_kinds(
     kinds: Sequence[Kind], namespace: str, reader: CachedReader, *, is_required: bool
 ) -> list[Kind]:
     """Return those of the custom `kinds` that can be listed; the reader notes the others."""
     read = []
     for kind in kinds:
         try:
-            reader.raw(kind, namespace if kind.namespaced else "")
+            reader.list_raw(kind, namespace if kind.namespaced else "")
             read.append(kind)
         except (StatusError, UnavailableError) as error:  # its conversion webhook may be down
             if is_required:
@@ -298,7 +309,7 @@ def _readable(
     return read
 
 
-def _list_all(
+def _load_kinds(
     kinds: Sequence[Kind], namespace: str, reader: CachedReader, *, is_required: bool
 ) -> tuple[list[Kind], tuple[Kind, ...]]:
     """List `kinds` into the reader's cache; return (kinds read, kinds that were forbidden)."""
@@ -306,7 +317,7 @@ def _list_all(
     read: list[Kind] = []
     for kind in dict.fromkeys((*kinds, *_CONSULTED)):
         try:
-            reader.raw(kind, namespace if kind.namespaced else "")
+            reader.list_raw(kind, namespace if kind.namespaced else "")
             read.append(kind)
         except ForbiddenError as error:
             if is_required and kind in kinds:
@@ -319,7 +330,7 @@ def _list_all(
     return [kind for kind in read if kind in kinds], tuple(refused)
 
 
-def _alike(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
+def _group_similar_pods(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
     """Group the pods that need explaining, so that pods which fail alike share one answer.
 
     A finished pod that has a controller is left out: the controller's answer reports it.
@@ -328,30 +339,30 @@ def _alike(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
     for pod in sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name)):
         meta, owner, node = pod.metadata, pod.metadata.controller, pod.spec.node_name
         over = pod.status.phase == "Succeeded" or (pod.finished and owner is not None)
-        if meta.deleting or (not over and (owner is None or unwell(pod, reader))):
-            away = node if node and silent_node(node, reader) else ""
+        if meta.deleting or (not over and (owner is None or is_unhealthy(pod, reader))):
+            away = node if node and describe_unavailable_node(node, reader) else ""
             # The pods of a StatefulSet have claims of their own, and those of a DaemonSet nodes.
             own = not node and owner and owner.kind in (k.STATEFUL_SET.kind, k.DAEMON_SET.kind)
             twins = owner.uid if owner else _spec_hash(Ref.of(k.POD, meta), reader)
             marks = meta.annotations.get(INTENDED)
-            groups[meta.namespace, meta.name if own else twins, sort_of(pod), away, marks].append(
-                pod
-            )
+            groups[
+                meta.namespace, meta.name if own else twins, failure_group_key(pod), away, marks
+            ].append(pod)
     return list(groups.values())
 
 
 def _spec_hash(pod: Ref, reader: CachedReader) -> str:
     """Return a short hash of the pod's spec that is equal for pods from the same manifest."""
-    spec = dict((reader.json(k.POD, pod.name, pod.namespace) or {}).get("spec", {}))
+    spec = dict((reader.get_json(k.POD, pod.name, pod.namespace) or {}).get("spec", {}))
     spec.pop("nodeName", None)
     text = _TOKEN_VOLUME.sub(b"", msgspec.json.encode(spec, order="sorted"))
     return hashlib.sha256(text).hexdigest()[:10]
 
 
-def key_of(answer: Answer, reader: CachedReader) -> str:
+def root_cause_key(answer: Answer, reader: CachedReader) -> str:
     """Return a stable key for a root cause, such as `shop/deployment.apps/web/Failing`."""
     ref = answer.culprit or answer.about
-    above = owners(ref, reader)
+    above = owner_chain(ref, reader)
     name = _spec_hash(ref, reader) if ref.kind == k.POD and not above else (above or [ref])[-1].name
     kind = (above or [ref])[-1].kind
     what = ".".join(filter(None, (kind.kind.lower(), kind.group)))
@@ -360,82 +371,89 @@ def key_of(answer: Answer, reader: CachedReader) -> str:
 
 
 @dataclass(slots=True)
-class _Cause:
+class _RootCause:
     answer: Answer
     affected: dict[Ref, None] = field(default_factory=dict)
 
 
-class _Found:
+class _RootCauseCollector:
     """Collects a survey's root causes, each with the objects that it affects."""
 
     def __init__(self, reader: CachedReader) -> None:
         self._reader = reader
-        self._causes: dict[str, _Cause] = {}
+        self._causes: dict[str, _RootCause] = {}
         self._of_pod: dict[Ref, list[str]] = {}
         self._part_of: dict[str, str] = {}
 
-    def explain(self, alike: Sequence[Ref]) -> None:
+    def explain_group(self, alike: Sequence[Ref]) -> None:
         """Explain the first of the objects `alike`, and record its causes as affecting all."""
         first = alike[0]
-        with _surviving(first, self._reader):
-            answer = judge(first.kind, first.name, first.namespace, self._reader)
-            keys = self._keys(answer)
+        with _noting_explain_errors(first, self._reader):
+            answer = explain_state(first.kind, first.name, first.namespace, self._reader)
+            keys = self._root_cause_keys(answer)
             for key in keys:
                 self._causes[key].affected.update(dict.fromkeys(alike))
-            for each in walk(answer):
+            for each in walk_answers(answer):
                 if each.intended and not any(cause.intended for cause in each.because):
-                    self._add(each)
+                    self._add_cause(each)
             if first.kind == k.POD:
                 self._of_pod.update(dict.fromkeys(alike, keys))
 
-    def note(self, answer: Answer) -> None:
+    def record_root_cause(self, answer: Answer) -> None:
         """Record `answer` as a root cause, even if it affects no object yet."""
-        self._add(answer)
+        self._add_cause(answer)
 
-    def _keys(self, answer: Answer) -> list[str]:
+    def _root_cause_keys(self, answer: Answer) -> list[str]:
         if answer.state == FINE:
             return []
         for ref in (answer.about, answer.culprit):
             if ref is not None and self._of_pod.get(ref) and answer.state != HINT:
                 return self._of_pod[ref]
-        below = [key for cause in answer.because for key in self._keys(cause)]
+        below = [key for cause in answer.because for key in self._root_cause_keys(cause)]
         as_bad = any(cause.state == answer.state for cause in answer.because)
         if as_bad and answer.reason not in OWN_CAUSES:
             return below
-        own = self._add(answer)
+        own = self._add_cause(answer)
         if answer.state == BROKEN:  # a rollout is overdue: its pods are no longer just starting
             waiting = (key for key in below if self._causes[key].answer.state == WAITING)
             self._part_of.update(dict.fromkeys(waiting, own))
         return [*below, own]
 
-    def _add(self, answer: Answer) -> str:
-        key = key_of(answer, self._reader) + ("/intended" if answer.intended else "")
-        cause = self._causes.setdefault(key, _Cause(answer))
+    def _add_cause(self, answer: Answer) -> str:
+        key = root_cause_key(answer, self._reader) + ("/intended" if answer.intended else "")
+        cause = self._causes.setdefault(key, _RootCause(answer))
         # A node's own answer replaces that of the first pod which pointed to it.
-        if _directness(answer) > _directness(cause.answer):
+        if _answer_sort_key(answer) > _answer_sort_key(cause.answer):
             cause.answer = answer
         return key
 
-    def problems(self) -> list[Problem]:
-        """Return the collected root causes as `Problem`s, the most severe first."""
+    def problems(self) -> list[SurveyProblem]:
+        """Return the collected root causes as `SurveyProblem`s, the most severe first."""
         for part, whole in self._part_of.items():
             if self._causes[part].answer.state == WAITING:
                 self._causes[whole].affected.update(self._causes.pop(part).affected)
-        found = [Problem(c.answer, tuple(_others(c)), key) for key, c in self._causes.items()]
-        found.sort(key=lambda p: (-SEVERITY.index(p.answer.state), _order(p.answer.about)[1:]))
+        found = [
+            SurveyProblem(c.answer, tuple(_other_affected_refs(c)), key)
+            for key, c in self._causes.items()
+        ]
+        found.sort(
+            key=lambda p: (-SEVERITY.index(p.answer.state), _ref_sort_key(p.answer.about)[1:])
+        )
         return found
 
 
-def _others(cause: _Cause) -> Iterator[Ref]:
-    itself = _order(cause.answer.about)
-    return (ref for ref in sorted(cause.affected, key=_order) if _order(ref) != itself)
+def _other_affected_refs(cause: _RootCause) -> Iterator[Ref]:
+    itself = _ref_sort_key(cause.answer.about)
+    return (
+        ref for ref in sorted(cause.affected, key=_ref_sort_key) if _ref_sort_key(ref) != itself
+    )
 
 
-def _directness(answer: Answer) -> tuple[int, bool, bool]:
+def _answer_sort_key(answer: Answer) -> tuple[int, bool, bool]:
     return SEVERITY.index(answer.state), answer.culprit is None, bool(answer.about.uid)
 
 
-def _order(ref: Ref) -> tuple[bool, str, str]:
+def _ref_sort_key(ref: Ref) -> tuple[bool, str, str]:
     return ref.kind == k.POD, ref.namespace, str(ref)
 
 
@@ -444,20 +462,24 @@ def format_survey(
 ) -> str:
     """Format a cluster survey with a line per problem; `verbose` adds evidence and remedies."""
     lines = [
-        line for p in found.problems for line in _lines(p, namespace, verbose=verbose, flags=flags)
+        line
+        for p in found.problems
+        for line in _problem_lines(p, namespace, verbose=verbose, flags=flags)
     ]
     if all(problem.answer.state == HINT for problem in found.problems):
-        where = f"namespace {plain(namespace)}" if namespace else "the cluster"
-        lines.append(_all_clear(found, where))
+        where = f"namespace {printable_line(namespace)}" if namespace else "the cluster"
+        lines.append(_all_clear_message(found, where))
     if verbose:
-        lines += [line for p in found.intended for line in _lines(p, namespace, verbose=False)]
+        lines += [
+            line for p in found.intended for line in _problem_lines(p, namespace, verbose=False)
+        ]
     elif found.intended:
         lines.append(f"Marked as intended: {len(found.intended)} (-v lists them).")
     if found.exhausted:
         sources = ", ".join(found.exhausted)
         lines.append(f"Not checked for every object: {sources}. Ask for a namespace or an object.")
     if found.unchecked:
-        lines.append(f"Not checked: {sentence('; '.join(found.unchecked))}")
+        lines.append(f"Not checked: {as_sentence('; '.join(found.unchecked))}")
     if found.unread:
         names = [kind.plural for kind in found.unread]
         if not verbose and len(names) > _MAX_UNREAD:
@@ -466,7 +488,7 @@ def format_survey(
     return "\n".join(lines) + "\n"
 
 
-def _all_clear(found: Survey, where: str) -> str:
+def _all_clear_message(found: Survey, where: str) -> str:
     if found.selected == 0:
         return f"No resources found in {where}."
     known = "known to be " if found.problems else ""
@@ -476,26 +498,26 @@ def _all_clear(found: Survey, where: str) -> str:
     return f"Nothing is {known}wrong with {objects} in {where}."
 
 
-def _lines(
-    problem: Problem, namespace: str, *, verbose: bool, flags: Sequence[str] = ()
+def _problem_lines(
+    problem: SurveyProblem, namespace: str, *, verbose: bool, flags: Sequence[str] = ()
 ) -> Iterator[str]:
     answer, where = problem.answer, problem.answer.about.namespace
-    where = f"{plain(where)}: " if where and where != namespace else ""
+    where = f"{printable_line(where)}: " if where and where != namespace else ""
     state = "intended" if answer.intended else answer.state
-    first = arrange(answer)[0][0]
+    first = split_causes_and_effects(answer)[0][0]
     text = headline(answer) if first is answer else f"{headline(first)} {headline(answer)}"
-    yield f"{state:<8} {where}{text}{_affected(problem, namespace)}"
+    yield f"{state:<8} {where}{text}{_format_affected(problem, namespace)}"
     if verbose:
         _, *rest = answer_lines(answer, flags)
         yield from (f"{'':<8} {line}" for line in (*rest, *unchecked_lines(answer)))
 
 
-def _affected(problem: Problem, namespace: str) -> str:
+def _format_affected(problem: SurveyProblem, namespace: str) -> str:
     refs, about = problem.affected, problem.answer.about
     here = ("", about.namespace or namespace)
     pods = sum(ref.kind == k.POD for ref in refs)
     named = [
-        plain(f"{ref}" if ref.namespace in here else f"{ref} in {ref.namespace}")
+        printable_line(f"{ref}" if ref.namespace in here else f"{ref} in {ref.namespace}")
         for ref in refs
         if ref.kind != k.POD or pods == 1
     ]
@@ -517,6 +539,6 @@ def survey_json(found: Survey, flags: Sequence[str] = ()) -> Json:
     }
 
 
-def _problem_json(problem: Problem, flags: Sequence[str]) -> Json:
+def _problem_json(problem: SurveyProblem, flags: Sequence[str]) -> Json:
     affected = [ref_json(ref) for ref in problem.affected]
     return to_json(problem.answer, flags) | {"key": problem.key, "affected": affected}

@@ -7,8 +7,15 @@ from typing import Final
 
 from wherry.api.kinds import CONFIG_MAP, POD, SECRET
 from wherry.control.explanation import FINE, HINT, SEVERITY, Fix
-from wherry.explain.answer import Answer, Evidence, Table, plain, sentence, walk
-from wherry.explain.fix import command
+from wherry.explain.answer import (
+    Answer,
+    DetailTable,
+    Evidence,
+    as_sentence,
+    printable_line,
+    walk_answers,
+)
+from wherry.explain.fix import format_fix_command
 from wherry.explain.intended import OWN_CAUSES
 from wherry.process.text_table import format_columns
 
@@ -30,7 +37,7 @@ _ECHOES: Final = (
 """Reasons whose message may only repeat that a referenced object is missing."""
 
 
-def arrange(answer: Answer) -> tuple[list[Answer], list[Answer]]:
+def split_causes_and_effects(answer: Answer) -> tuple[list[Answer], list[Answer]]:
     """Split an answer's tree into its causes, the worst first, and the objects that they affect.
 
     An affected object loses its remedy if a cause has a better one, and its sentence if that only
@@ -38,13 +45,15 @@ def arrange(answer: Answer) -> tuple[list[Answer], list[Answer]]:
     """
     causes: list[Answer] = []
     effects: list[Answer] = []
-    lacking = {a.about.name for a in walk(answer) if a.reason in ("NotFound", "KeyNotFound")}
+    lacking = {
+        a.about.name for a in walk_answers(answer) if a.reason in ("NotFound", "KeyNotFound")
+    }
     seen: set[tuple[str, str]] = set()
 
     def visit(each: Answer) -> None:
-        if (each.subject, each.cause) in seen:
+        if (each.kubectl_name, each.cause) in seen:
             return
-        seen.add((each.subject, each.cause))
+        seen.add((each.kubectl_name, each.cause))
         repeats = each.reason in _ECHOES and lacking.intersection(re.split(r'[\s"/:]', each.cause))
         is_cause = not repeats and _is_cause(each)
         if is_cause:
@@ -57,18 +66,18 @@ def arrange(answer: Answer) -> tuple[list[Answer], list[Answer]]:
     visit(answer)
     causes.sort(key=lambda each: each.state == HINT)
     shown = [(line, each) for each in causes for line in each.output]
-    causes = [each for each in causes if not _only_quotes(each, shown)]
+    causes = [each for each in causes if not _repeats_quoted_error(each, shown)]
     has_fix = any(each.fix for each in causes if each.state == answer.state)
     said = {each.helps for each in causes}
-    told = {(each.subject, each.reason) for each in causes}
-    effects = [each for each in effects if (each.subject, each.reason) not in told]
+    told = {(each.kubectl_name, each.reason) for each in causes}
+    effects = [each for each in effects if (each.kubectl_name, each.reason) not in told]
     return causes, [
         replace(each, helps="", fix=None) if has_fix or each.helps in said else each
         for each in effects
     ]
 
 
-def _only_quotes(answer: Answer, shown: Sequence[tuple[str, Answer]]) -> bool:
+def _repeats_quoted_error(answer: Answer, shown: Sequence[tuple[str, Answer]]) -> bool:
     """Tell whether a hint adds nothing to an error that an earlier cause has quoted."""
     first = next((each for line, each in shown if line in answer.output), answer)
     return (
@@ -95,67 +104,73 @@ def headline(answer: Answer, *, quote: bool = True) -> str:
 
     If only the container's output tells the cause, that line is quoted, unless `quote` is off.
     """
-    if found := _decisive(answer):
-        first = f"{answer.subject} {'may fail' if found.is_guess else 'fails'} because {found.text}"
+    if found := _decisive_evidence(answer):
+        first = f"{answer.kubectl_name} {'may fail' if found.is_guess else 'fails'} because {found.text}"
     elif quote and answer.error:
-        who = answer.subject if answer.about.kind == POD else f"{answer.subject} fails, and its pod"
+        who = (
+            answer.kubectl_name
+            if answer.about.kind == POD
+            else f"{answer.kubectl_name} fails, and its pod"
+        )
         first = f'{who} reports "{answer.error}"'
     else:
-        return sentence(f"{answer.subject} {answer.cause}")
-    return f"{sentence(first)} {sentence(f'It {answer.cause}')}"
+        return as_sentence(f"{answer.kubectl_name} {answer.cause}")
+    return f"{as_sentence(first)} {as_sentence(f'It {answer.cause}')}"
 
 
-def _decisive(answer: Answer) -> Evidence | None:
+def _decisive_evidence(answer: Answer) -> Evidence | None:
     return next((each for each in answer.evidence if each.is_cause), None)
 
 
 def output_lines(answer: Answer) -> Iterator[str]:
     """Yield printable lines for an answer's own container output."""
     if answer.output:
-        yield f"Output of container {plain(answer.container)}:"
-        yield from (f"  | {plain(line)}" for line in answer.output)
+        yield f"Output of container {printable_line(answer.container)}:"
+        yield from (f"  | {printable_line(line)}" for line in answer.output)
 
 
 def evidence_line(evidence: Evidence) -> str:
     """Return an observation as a labelled sentence."""
-    return f"{_LABELS[evidence.source]}: {sentence(evidence.text)}"
+    return f"{_LABELS[evidence.source]}: {as_sentence(evidence.text)}"
 
 
 def evidence_lines(answer: Answer) -> Iterator[str]:
     """Yield printable lines for the output and the evidence that `headline` does not give."""
     yield from output_lines(answer)
-    yield from (evidence_line(each) for each in answer.evidence if each is not _decisive(answer))
+    yield from (
+        evidence_line(each) for each in answer.evidence if each is not _decisive_evidence(answer)
+    )
     if answer.checked:
         unless = ", unless the output shows it" if answer.output else ""
-        yield f"The cause is not known{unless}. Checked: {sentence(', '.join(answer.checked))}"
+        yield f"The cause is not known{unless}. Checked: {as_sentence(', '.join(answer.checked))}"
 
 
 def unchecked_lines(answer: Answer) -> Iterator[str]:
     """Yield one line, if any, with all that could not be checked for an answer and its causes."""
-    if found := dict.fromkeys(text for each in walk(answer) for text in each.unchecked):
-        yield f"Not checked: {sentence('; '.join(found))}"
+    if found := dict.fromkeys(text for each in walk_answers(answer) for text in each.unchecked):
+        yield f"Not checked: {as_sentence('; '.join(found))}"
 
 
 def fix_notes(fix: Fix) -> Iterator[str]:
     """Yield what the user must know before running a fix."""
     if fix.caution:
-        yield f"Caution: {sentence(fix.caution)}"
+        yield f"Caution: {as_sentence(fix.caution)}"
     if fix.undone_by:
-        yield f"Note: {sentence(fix.undone_by)}"
+        yield f"Note: {as_sentence(fix.undone_by)}"
 
 
 def remedy_lines(helps: str, fix: Fix | None, flags: Sequence[str] = ()) -> Iterator[str]:
     """Yield a remedy, and below it its command on a line of its own."""
     if helps:
-        yield f"What helps: {sentence(helps)}"
+        yield f"What helps: {as_sentence(helps)}"
     if fix:
-        yield f"  {command(fix, flags)}"
+        yield f"  {format_fix_command(fix, flags)}"
         yield from (f"  {note}" for note in fix_notes(fix))
 
 
 def answer_lines(answer: Answer, flags: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines of an answer, without its tables; `flags` are for its commands."""
-    causes, effects = arrange(answer)
+    causes, effects = split_causes_and_effects(answer)
     for each in causes:
         mark = "Intended: " if each.intended else "Hint: " if each.state == HINT else ""
         yield f"{mark}{headline(each)}"
@@ -164,7 +179,7 @@ def answer_lines(answer: Answer, flags: Sequence[str] = ()) -> Iterator[str]:
     if effects:
         yield "Affects:"
     for each in effects:
-        yield f"  {headline(each) if each.cause else plain(each.subject)}"
+        yield f"  {headline(each) if each.cause else printable_line(each.kubectl_name)}"
         below = (*evidence_lines(each), *remedy_lines(each.helps, each.fix, flags))
         yield from (f"  {line}" for line in below)
 
@@ -173,15 +188,19 @@ def format_text(answer: Answer, *, verbose: bool = False, flags: Sequence[str] =
     """Return the answer as text that ends with a line feed."""
     lines = list(answer_lines(answer, flags))
     if answer.next:
-        lines.append(f"What comes next: {sentence(answer.next)}")
+        lines.append(f"What comes next: {as_sentence(answer.next)}")
     lines += unchecked_lines(answer)
-    for each in walk(answer) if verbose else ():
+    for each in walk_answers(answer) if verbose else ():
         for table in each.details:
-            title = table.title if each is answer else f"{table.title} of {plain(each.subject)}"
-            lines += ["", title, *_rows(table)]
+            title = (
+                table.title
+                if each is answer
+                else f"{table.title} of {printable_line(each.kubectl_name)}"
+            )
+            lines += ["", title, *_table_lines(table)]
     return "\n".join(lines) + "\n"
 
 
-def _rows(table: Table) -> Iterator[str]:
-    rows = [table.head, *([plain(str(cell)) for cell in row] for row in table.rows)]
+def _table_lines(table: DetailTable) -> Iterator[str]:
+    rows = [table.head, *([printable_line(str(cell)) for cell in row] for row in table.rows)]
     yield from (f"  {line}".rstrip() for line in format_columns(rows, gap=3))

@@ -11,20 +11,20 @@ from wherry.api.objects.view import null_free
 from wherry.scheduler.views import PodSpec
 
 
-class Waiting(View, frozen=True):
+class ContainerStateWaiting(View, frozen=True):
     """`.state.waiting` of a container."""
 
     reason: str = ""
     message: str = ""
 
 
-class Running(View, frozen=True):
+class ContainerStateRunning(View, frozen=True):
     """`.state.running` of a container."""
 
     started_at: str | None = None
 
 
-class Terminated(View, frozen=True):
+class ContainerStateTerminated(View, frozen=True):
     """`.state.terminated` and `.lastState.terminated` of a container."""
 
     exit_code: int = 0
@@ -38,9 +38,9 @@ class Terminated(View, frozen=True):
 class ContainerState(View, frozen=True):
     """A container's state: waiting, running or terminated."""
 
-    waiting: Waiting | None = None
-    running: Running | None = None
-    terminated: Terminated | None = None
+    waiting: ContainerStateWaiting | None = None
+    running: ContainerStateRunning | None = None
+    terminated: ContainerStateTerminated | None = None
 
 
 class ContainerStatus(View, frozen=True):
@@ -126,14 +126,14 @@ class Webhook(View, frozen=True):
     object_selector: LabelSelector = LabelSelector()
 
 
-class Webhooks(View, frozen=True):
+class WebhookConfiguration(View, frozen=True):
     """A mutating or validating webhook configuration."""
 
     metadata: ObjectMeta = ObjectMeta()
     webhooks: list[Webhook] = []
 
 
-class Involved(ObjectReference, frozen=True, kw_only=True):
+class InvolvedObject(ObjectReference, frozen=True, kw_only=True):
     """`.involvedObject` of an Event; `field_path` may be `spec.containers{NAME}`."""
 
     field_path: str = ""
@@ -152,7 +152,7 @@ class Event(View, frozen=True):
     """The fields of a core/v1 Event that `wherry why` reads."""
 
     metadata: ObjectMeta = ObjectMeta()
-    involved_object: Involved = Involved()
+    involved_object: InvolvedObject = InvolvedObject()
     type: str = ""
     reason: str = ""
     message: str = ""
@@ -165,17 +165,17 @@ class Event(View, frozen=True):
     reporting_component: str = ""
 
     @property
-    def date(self) -> str:
+    def last_seen(self) -> str:
         """Return when the Event was last seen."""
-        return self.series.last_observed_time or self.last_timestamp or self.first_date
+        return self.series.last_observed_time or self.last_timestamp or self.first_seen
 
     @property
-    def first_date(self) -> str:
+    def first_seen(self) -> str:
         """Return when the Event was first seen."""
         return self.first_timestamp or self.event_time or self.metadata.creation_timestamp or ""
 
     @property
-    def times(self) -> int:
+    def occurrence_count(self) -> int:
         """Return how often the Event was seen."""
         return self.series.count or self.count or 1
 
@@ -228,7 +228,7 @@ class ManagedMeta(View, frozen=True):
     managed_fields: list[ManagedFields] = []
 
 
-class Managed(View, frozen=True):
+class ManagedFieldsObject(View, frozen=True):
     """An object of any kind, with only its managed fields."""
 
     metadata: ManagedMeta = ManagedMeta()

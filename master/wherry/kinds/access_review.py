@@ -7,16 +7,16 @@ _AUTHN = "authentication.k8s.io"
 _AUTHZ = "authorization.k8s.io"
 
 
-def _review(group: str, kind: str, *, namespaced: bool = False) -> Resource:
+def _review_resource(group: str, kind: str, *, namespaced: bool = False) -> Resource:
     address = Kind(group, "v1", kind, f"{kind.lower()}s", namespaced)
     return Resource(address, verbs=("create",), answered_by="reviews")
 
 
 ROWS = (
-    _review(_AUTHN, "TokenReview"),
-    _review(_AUTHN, "SelfSubjectReview"),
-    _review(_AUTHZ, "LocalSubjectAccessReview", namespaced=True),
-    _review(_AUTHZ, "SubjectAccessReview"),
-    _review(_AUTHZ, "SelfSubjectAccessReview"),
-    _review(_AUTHZ, "SelfSubjectRulesReview"),
+    _review_resource(_AUTHN, "TokenReview"),
+    _review_resource(_AUTHN, "SelfSubjectReview"),
+    _review_resource(_AUTHZ, "LocalSubjectAccessReview", namespaced=True),
+    _review_resource(_AUTHZ, "SubjectAccessReview"),
+    _review_resource(_AUTHZ, "SelfSubjectAccessReview"),
+    _review_resource(_AUTHZ, "SelfSubjectRulesReview"),
 )

@@ -4,7 +4,7 @@ from typing import Final
 
 from wherry.api import Object
 from wherry.api.errors import Cause
-from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
+from wherry.kinds.cel.admission import CONDITION, Compiler, ExpressionPurpose
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
@@ -15,12 +15,12 @@ from wherry.kinds.rules.table import (
     SEGMENT,
     TEXT,
     UNIQUE,
-    Few,
+    MaxItems,
     Row,
-    Rules,
-    alone,
+    RuleTable,
+    not_blank,
     one_of,
-    said,
+    wildcard_alone,
 )
 
 _MAX_CONDITIONS: Final = 64
@@ -32,7 +32,7 @@ MATCH: Final = Defaults(
 )
 
 
-def _resources(path: str, resources: list[str]) -> list[Cause]:
+def _check_resource_overlap(path: str, resources: list[str]) -> list[Cause]:
     """Refuse an admission rule's `resources` that overlap, such as `pods/*` and `pods/log`.
 
     `pods/*` covers all subresources of pods, and `*/scale` the scale of every resource.
@@ -64,21 +64,21 @@ def _resources(path: str, resources: list[str]) -> list[Cause]:
 
 
 RULE_ROWS: Final[tuple[Row, ...]] = (
-    ("operations", REQUIRED, alone("operations")),
+    ("operations", REQUIRED, wildcard_alone("operations")),
     ("operations[]", one_of("*", "CONNECT", "CREATE", "DELETE", "UPDATE")),
-    ("apiGroups", REQUIRED, alone("API groups")),
-    ("apiVersions", REQUIRED, alone("API versions")),
+    ("apiGroups", REQUIRED, wildcard_alone("API groups")),
+    ("apiVersions", REQUIRED, wildcard_alone("API versions")),
     ("apiVersions[]", REQUIRED),
-    ("resources", REQUIRED, _resources),
+    ("resources", REQUIRED, _check_resource_overlap),
     ("scope", one_of("*", "Cluster", "Namespaced")),
 )
-_NAMED_RULE = Rules(("resourceNames[]", SEGMENT, UNIQUE), *RULE_ROWS)
+_NAMED_RULE = RuleTable(("resourceNames[]", SEGMENT, UNIQUE), *RULE_ROWS)
 MATCH_POLICY: Final[Row] = ("matchPolicy", one_of("Equivalent", "Exact"))
 SELECTORS: Final[tuple[Row, ...]] = (
     ("namespaceSelector", validate_label_selector),
     ("objectSelector", validate_label_selector),
 )
-MATCH_RULES: Final = Rules(
+MATCH_RULES: Final = RuleTable(
     MATCH_POLICY,
     *SELECTORS,
     ("resourceRules[]", _NAMED_RULE),
@@ -87,7 +87,9 @@ MATCH_RULES: Final = Rules(
 """Checks a policy's `matchConstraints` or a binding's `matchResources`, after defaulting."""
 
 
-def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose) -> list[Cause]:
+def check_expression(
+    path: str, text: str, compiler: Compiler, purpose: ExpressionPurpose
+) -> list[Cause]:
     """Refuse a CEL expression that does not compile; a blank one is left to another check."""
     try:
         if text.strip():
@@ -97,7 +99,7 @@ def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose)
     return []
 
 
-def _conditions(path: str, owner: Object) -> list[Cause]:
+def _check_match_conditions(path: str, owner: Object) -> list[Cause]:
     wrong: list[Cause] = []
     compiler = Compiler(owner | {"variables": ()}, strict=True)
     for index, condition in enumerate(owner.get("matchConditions", ())[:_MAX_CONDITIONS]):
@@ -107,8 +109,8 @@ def _conditions(path: str, owner: Object) -> list[Cause]:
 
 
 CONDITIONS: Final[tuple[Row, ...]] = (
-    ("matchConditions", Few(_MAX_CONDITIONS)),
-    ("matchConditions[].expression", TEXT, said()),
+    ("matchConditions", MaxItems(_MAX_CONDITIONS)),
+    ("matchConditions[].expression", TEXT, not_blank()),
     ("matchConditions[].name", REQUIRED, QUALIFIED, UNIQUE),
-    ("", _conditions),
+    ("", _check_match_conditions),
 )

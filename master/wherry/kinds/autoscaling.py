@@ -9,11 +9,11 @@ from typing import ClassVar
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds import autoscaling_v1
-from wherry.kinds.columns import NONE, UNKNOWN, UNSET, Columns, Obj, columns
+from wherry.kinds.columns import NONE, UNKNOWN, UNSET, Columns, Obj, build_columns
 from wherry.kinds.resource import ALL, STATUS, Conversion, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, POSITIVE, amount_of
+from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, POSITIVE, quantity_value
 from wherry.kinds.rules.table import (
     LABEL,
     NOT_NEGATIVE,
@@ -25,7 +25,7 @@ from wherry.kinds.rules.table import (
     Check,
     Required,
     Row,
-    Rules,
+    RuleTable,
     at_least,
     at_most,
     one_of,
@@ -47,7 +47,7 @@ _SCALE_DOWN = {"type": "Percent", "value": 100, "periodSeconds": 15}
 _SCALE_UP = {"type": "Pods", "value": 4, "periodSeconds": 15}
 
 
-def _cpu_by_default(spec: Object) -> None:
+def _default_cpu_metric(spec: Object) -> None:
     if not spec.get("metrics"):
         target = {"type": "Utilization", "averageUtilization": 80}
         spec["metrics"] = [{"type": "Resource", "resource": {"name": "cpu", "target": target}}]
@@ -61,7 +61,7 @@ def _cpu_by_default(spec: Object) -> None:
     behavior["scaleUp"].setdefault("stabilizationWindowSeconds", 0)
 
 
-def _range(path: str, spec: Object) -> list[Cause]:
+def _check_replica_range(path: str, spec: Object) -> list[Cause]:
     least, most = spec["minReplicas"], spec.get("maxReplicas", 0)
     wrong: list[Cause] = []
     if least < 1:
@@ -79,12 +79,12 @@ def _range(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-def _version(path: str, text: str) -> list[Cause]:
+def _check_api_version(path: str, text: str) -> list[Cause]:
     detail = f"unexpected GroupVersion string: {text}"
     return [fields.invalid(path, text, detail)] if text.count("/") > 1 else []
 
 
-def _check_target(spec: Object) -> list[Cause]:
+def _check_scale_target(spec: Object) -> list[Cause]:
     """Check that `scaleTargetRef.apiVersion` has a group, except for a ReplicationController."""
     ref = spec.get("scaleTargetRef", {})
     text = ref.get("apiVersion", "")
@@ -96,7 +96,7 @@ def _check_target(spec: Object) -> list[Cause]:
     return [fields.invalid("spec.scaleTargetRef.apiVersion", text, detail)]
 
 
-def _metric(path: str, metric: Object) -> list[Cause]:
+def _check_metric(path: str, metric: Object) -> list[Cause]:
     present = [source for source in _LOOKED_AT if source in metric]
     expected = _SOURCES.get(metric.get("type", ""))
     wrong = [cause for s in present[:1] for cause in _SOURCE[s](f"{path}.{s}", metric[s])]
@@ -109,30 +109,30 @@ def _metric(path: str, metric: Object) -> list[Cause]:
     return wrong
 
 
-def _positive(path: str, amount: str) -> list[Cause]:
-    return [] if amount_of(amount) > 0 else [fields.invalid(path, amount, "must be positive")]
+def _check_positive(path: str, amount: str) -> list[Cause]:
+    return [] if quantity_value(amount) > 0 else [fields.invalid(path, amount, "must be positive")]
 
 
-def _target_type(path: str, kind: str) -> list[Cause]:
+def _check_target_type(path: str, kind: str) -> list[Cause]:
     detail = "must be either Utilization, Value, or AverageValue"
     known = kind in ("AverageValue", "Utilization", "Value")
     return [] if known else [fields.invalid(path, kind, detail)]
 
 
-def _target(*fits: Check) -> Row:
+def _metric_target_rules(*fits: Check) -> Row:
     """Return the rules for a metric's `target`, with the extra checks of its source type."""
-    rules = Rules(
+    rules = RuleTable(
         ("type", Required("must specify a metric target type")),
-        ("type", TEXT, _target_type),
-        ("value", _positive),
-        ("averageValue", _positive),
+        ("type", TEXT, _check_target_type),
+        ("value", _check_positive),
+        ("averageValue", _check_positive),
         ("averageUtilization", at_least(1, POSITIVE)),
         ("", *fits),
     )
     return ("target", STRUCT, rules)
 
 
-def _one_value(both: str, none: str) -> Check:
+def _require_one_average(both: str, none: str) -> Check:
     """Return a check that exactly one of `averageValue` and `averageUtilization` is set.
 
     `both` and `none` are the error messages for a metric target that has both or neither.
@@ -149,7 +149,7 @@ def _one_value(both: str, none: str) -> Check:
     return check
 
 
-def _some_value(detail: str) -> Check:
+def _require_some_value(detail: str) -> Check:
     def check(path: str, target: Object) -> list[Cause]:
         there = "value" in target or "averageValue" in target
         return [] if there else [fields.required(f"{path}.averageValue", detail)]
@@ -157,54 +157,59 @@ def _some_value(detail: str) -> Check:
     return check
 
 
-def _not_both(path: str, target: Object) -> list[Cause]:
+def _forbid_both_values(path: str, target: Object) -> list[Cause]:
     if "value" not in target or "averageValue" not in target:
         return []
     detail = "may not set both a target value for metric and a per-pod target"
     return [fields.forbidden(f"{path}.value", detail)]
 
 
-_REFERENCE = Rules(
-    ("kind", REQUIRED, SEGMENT), ("name", REQUIRED, SEGMENT), ("apiVersion", _version)
+_REFERENCE = RuleTable(
+    ("kind", REQUIRED, SEGMENT), ("name", REQUIRED, SEGMENT), ("apiVersion", _check_api_version)
 )
-_METRIC: Row = ("metric", STRUCT, Rules(("name", Required("must specify a metric name"), SEGMENT)))
+_METRIC: Row = (
+    "metric",
+    STRUCT,
+    RuleTable(("name", Required("must specify a metric name"), SEGMENT)),
+)
 _NAME: Row = ("name", Required("must specify a resource name"))
-_OF_RESOURCE = _target(
-    _one_value(
+_OF_RESOURCE = _metric_target_rules(
+    _require_one_average(
         "may not set both a target raw value and a target utilization",
         "must set either a target raw value or a target utilization",
     )
 )
-_PER_POD = Rules(
+_PER_POD = RuleTable(
     ("averageValue", Required("must specify a positive target averageValue", may_be_empty=True))
 )
 _SOURCE = {
-    "object": Rules(
+    "object": RuleTable(
         ("describedObject", STRUCT, _REFERENCE),
         _METRIC,
-        _target(_some_value("must set either a target value or averageValue")),
+        _metric_target_rules(_require_some_value("must set either a target value or averageValue")),
     ),
-    "external": Rules(
+    "external": RuleTable(
         _METRIC,
-        _target(
-            _some_value("must set either a target value for metric or a per-pod target"), _not_both
+        _metric_target_rules(
+            _require_some_value("must set either a target value for metric or a per-pod target"),
+            _forbid_both_values,
         ),
     ),
-    "pods": Rules(_METRIC, _target(_PER_POD)),
-    "resource": Rules(_NAME, _OF_RESOURCE),
-    "containerResource": Rules(
+    "pods": RuleTable(_METRIC, _metric_target_rules(_PER_POD)),
+    "resource": RuleTable(_NAME, _OF_RESOURCE),
+    "containerResource": RuleTable(
         _NAME, ("container", Required("must specify a container"), LABEL), _OF_RESOURCE
     ),
 }
 
 
-def _tolerance(path: str, amount: str) -> list[Cause]:
-    return [fields.invalid(path, amount, NOT_NEGATIVE_TEXT)] if amount_of(amount) < 0 else []
+def _check_tolerance(path: str, amount: str) -> list[Cause]:
+    return [fields.invalid(path, amount, NOT_NEGATIVE_TEXT)] if quantity_value(amount) < 0 else []
 
 
 _NOT_BELOW_ZERO = "must be greater than or equal to zero"
 _ABOVE_ZERO = at_least(1, "must be greater than zero")
-_SCALING = Rules(
+_SCALING = RuleTable(
     (
         "stabilizationWindowSeconds",
         at_least(0, _NOT_BELOW_ZERO),
@@ -220,7 +225,7 @@ _SCALING = Rules(
         _ABOVE_ZERO,
         at_most(_MAX_PERIOD_S, f"must be less than or equal to {_MAX_PERIOD_S}"),
     ),
-    ("tolerance", _tolerance),
+    ("tolerance", _check_tolerance),
 )
 
 
@@ -229,22 +234,24 @@ class HorizontalPodAutoscalerStrategy(Strategy):
 
     step_first = False
     first_status: ClassVar[Object] = {"desiredReplicas": 0}
-    defaults = Defaults(made={"spec": Defaults(absent={"minReplicas": 1}, then=_cpu_by_default)})
-    rules = Rules(
-        ("spec", _range),
+    defaults = Defaults(
+        made={"spec": Defaults(absent={"minReplicas": 1}, then=_default_cpu_metric)}
+    )
+    rules = RuleTable(
+        ("spec", _check_replica_range),
         ("spec.scaleTargetRef", STRUCT, _REFERENCE),
         ("spec.metrics[].type", Required("must specify a metric source type")),
         ("spec.metrics[].type", TEXT, one_of(*_SOURCES)),
-        ("spec.metrics[]", _metric),
+        ("spec.metrics[]", _check_metric),
         ("spec.behavior.scaleUp", _SCALING),
         ("spec.behavior.scaleDown", _SCALING),
     )
-    status_rules = Rules(
+    status_rules = RuleTable(
         ("status.currentReplicas", NOT_NEGATIVE), ("status.desiredReplicas", NOT_NEGATIVE)
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        return _check_target(obj["spec"])
+        return _check_scale_target(obj["spec"])
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check `scaleTargetRef` only if it changes: a stored one may lack the API group."""
@@ -252,20 +259,20 @@ class HorizontalPodAutoscalerStrategy(Strategy):
             [spec.get("scaleTargetRef", {}).get(field, "") for field in ("apiVersion", "kind")]
             for spec in (new["spec"], old.get("spec", {}))
         ]
-        return _check_target(new["spec"]) if kinds[0] != kinds[1] else []
+        return _check_scale_target(new["spec"]) if kinds[0] != kinds[1] else []
 
 
-def _target_name(obj: Obj, _: float) -> str:
+def _scale_target_cell(obj: Obj, _: float) -> str:
     target = obj.get("spec", {}).get("scaleTargetRef") or {}
     return f"{target.get('kind', '')}/{target.get('name', '')}"
 
 
-def _least(obj: Obj, _: float) -> str:
+def _min_replicas_cell(obj: Obj, _: float) -> str:
     least = obj.get("spec", {}).get("minReplicas")
     return UNSET if least is None else str(least)
 
 
-def _metrics(obj: Obj, _: float) -> str:
+def _targets_cell(obj: Obj, _: float) -> str:
     """Return the TARGETS cell, `cpu: 3%/80%`: current and target value of the first two metrics."""
     wanted: Sequence[Obj] = obj.get("spec", {}).get("metrics") or ()
     current: Sequence[Obj] = obj.get("status", {}).get("currentMetrics") or ()
@@ -294,11 +301,11 @@ def _metric_text(metric: Obj, current: Obj) -> str:
     return f"{of}{shown}/{wanted}"
 
 
-_COLUMNS = columns(
+_COLUMNS = build_columns(
     "Name",
-    ("Reference", _target_name),
-    ("Targets", _metrics),
-    ("MinPods", _least),
+    ("Reference", _scale_target_cell),
+    ("Targets", _targets_cell),
+    ("MinPods", _min_replicas_cell),
     ("MaxPods", lambda obj, _: str(obj.get("spec", {}).get("maxReplicas", 0))),
     ("Replicas:integer", "status.currentReplicas", 0),
     "Age",

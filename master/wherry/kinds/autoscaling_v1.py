@@ -74,7 +74,7 @@ def to_stored(scaler: Object) -> Object:
     """Convert a HorizontalPodAutoscaler from `autoscaling/v1` to the stored `autoscaling/v2`."""
     metadata, notes = _split_annotations(scaler.get("metadata") or {})
     spec, status = dict(scaler.get("spec") or {}), dict(scaler.get("status") or {})
-    metrics = [_nested(metric, _SPEC, _with_target_type) for metric in notes.get(METRICS, ())]
+    metrics = [_metric_to_v2(metric, _SPEC, _with_target_type) for metric in notes.get(METRICS, ())]
     percentage = spec.pop("targetCPUUtilizationPercentage", None)
     if percentage is not None:
         target = {"type": "Utilization", "averageUtilization": percentage}
@@ -83,7 +83,7 @@ def to_stored(scaler: Object) -> Object:
         spec["metrics"] = metrics
     if BEHAVIOR in notes:
         spec["behavior"] = notes[BEHAVIOR]
-    current = [_nested(metric, _STATUS) for metric in notes.get(CURRENT_METRICS, ())]
+    current = [_metric_to_v2(metric, _STATUS) for metric in notes.get(CURRENT_METRICS, ())]
     used = status.pop("currentCPUUtilizationPercentage", None)
     if used is not None and not current:
         usage = {"name": "cpu", "current": {"averageUtilization": used}}
@@ -94,7 +94,7 @@ def to_stored(scaler: Object) -> Object:
         status["currentMetrics"] = current
     if CONDITIONS in notes:
         status["conditions"] = notes[CONDITIONS]
-    return _assembled(scaler, metadata, spec, status)
+    return _assemble_autoscaler(scaler, metadata, spec, status)
 
 
 def from_stored(scaler: Object) -> Object:
@@ -103,28 +103,30 @@ def from_stored(scaler: Object) -> Object:
     spec = dict(scaler.get("spec") or {})
     status = {"currentReplicas": 0} | (scaler.get("status") or {})  # v1 requires it, v2 does not
     notes: dict[str, Any] = {}
-    cpu, others = _cpu(spec.pop("metrics", ()), "target")
+    cpu, others = _split_cpu_utilization(spec.pop("metrics", ()), "target")
     if cpu is not None:
         spec["targetCPUUtilizationPercentage"] = cpu
     if others:
-        notes[METRICS] = [_flat(metric, _SPEC) for metric in others]
+        notes[METRICS] = [_metric_to_v1(metric, _SPEC) for metric in others]
     if "behavior" in spec:
         notes[BEHAVIOR] = spec.pop("behavior")
     current = status.pop("currentMetrics", None) or ()
-    cpu, _ = _cpu(current, "current")
+    cpu, _ = _split_cpu_utilization(current, "current")
     if cpu is not None:
         status["currentCPUUtilizationPercentage"] = cpu
     if current:
-        notes[CURRENT_METRICS] = [_with_value(_flat(metric, _STATUS)) for metric in current]
+        notes[CURRENT_METRICS] = [
+            _default_current_value(_metric_to_v1(metric, _STATUS)) for metric in current
+        ]
     if "conditions" in status:
         notes[CONDITIONS] = status.pop("conditions")
     if notes:
         told = {name: orjson.dumps(value).decode() for name, value in notes.items()}
         metadata["annotations"] = {**(metadata.get("annotations") or {}), **told}
-    return _assembled(scaler, metadata, spec, status)
+    return _assemble_autoscaler(scaler, metadata, spec, status)
 
 
-def _assembled(scaler: Object, metadata: Object, spec: Object, status: Object) -> Object:
+def _assemble_autoscaler(scaler: Object, metadata: Object, spec: Object, status: Object) -> Object:
     parts = {"metadata": metadata, "spec": spec, "status": status}
     others = {name: value for name, value in scaler.items() if name not in parts}
     there = {name: value for name, value in parts.items() if value or name in scaler}
@@ -151,7 +153,7 @@ def _split_annotations(metadata: Object) -> tuple[Object, dict[str, Any]]:
     return (out | {"annotations": annotations} if annotations else out), notes
 
 
-def _cpu(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
+def _split_cpu_utilization(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
     """Return the first CPU `averageUtilization` in `metrics` (or None), and the other metrics.
 
     `part` is the key that holds the value: "target" in a spec, "current" in a status.
@@ -168,17 +170,17 @@ def _cpu(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
     return found, others
 
 
-def _flat(metric: Object, forms: Mapping[str, _Flat]) -> Object:
+def _metric_to_v1(metric: Object, forms: Mapping[str, _Flat]) -> Object:
     """Convert a metric from autoscaling/v2 to v1; `forms` maps v1's field names to v2's paths."""
     out: Object = {"type": metric.get("type", "")}
     for source, fields in forms.items():
         if source in metric:
-            values = {name: _at(metric[source], path) for name, path in fields.items()}
+            values = {name: _get_path(metric[source], path) for name, path in fields.items()}
             out[source] = {name: value for name, value in values.items() if value is not None}
     return out
 
 
-def _with_value(metric: Object) -> Object:
+def _default_current_value(metric: Object) -> Object:
     """Default the current value that autoscaling/v1 requires in a metric's status to "0"."""
     for source in metric.keys() & _STATUS.keys():
         field = "currentValue" if source in ("object", "external") else "currentAverageValue"
@@ -186,13 +188,13 @@ def _with_value(metric: Object) -> Object:
     return metric
 
 
-def _at(value: Any, path: tuple[str, ...]) -> Any:
+def _get_path(value: Any, path: tuple[str, ...]) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return value
 
 
-def _nested(
+def _metric_to_v2(
     metric: Any, forms: Mapping[str, _Flat], finish: Callable[[Object], Object] = lambda m: m
 ) -> Object:
     """Convert a metric from autoscaling/v1 to v2; validation reports a malformed one later."""

@@ -17,25 +17,25 @@ from wherry.kinds.columns import (
     TEMPLATE,
     UNSET,
     Obj,
-    age,
-    columns,
-    count,
+    build_columns,
+    containers_cell,
+    count_cell,
+    format_age,
     format_duration,
     has_condition,
-    of_containers,
     selector_text,
 )
-from wherry.kinds.cron import refuse_schedule
+from wherry.kinds.cron import schedule_error
 from wherry.kinds.job_spec import validate_job
 from wherry.kinds.job_status import validate_job_status
 from wherry.kinds.pod.defaults import default_template
-from wherry.kinds.pod.warnings import warn_of_template
+from wherry.kinds.pod.warnings import pod_template_warnings
 from wherry.kinds.resource import ALL, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
-from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Rules, one_of
-from wherry.kinds.workload import Templated, check_labels_selected
+from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, RuleTable, one_of
+from wherry.kinds.workload import TemplatedStrategy, check_labels_selected
 
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")
 _NAME_LABELS = ("job-name", "batch.kubernetes.io/job-name")
@@ -50,7 +50,7 @@ _TOO_MUCH = (
 _ZONE_PART = re.compile(r"(?!\.{1,2}$)(?!-)[A-Za-z._0-9+-]{1,14}")
 
 
-def _counts(spec: Object) -> None:
+def _default_job_counts(spec: Object) -> None:
     if "completions" not in spec and "parallelism" not in spec:
         spec["completions"] = spec["parallelism"] = 1
     spec.setdefault("parallelism", 1)
@@ -64,14 +64,14 @@ _PATTERN = Defaults(within={"onPodConditions": Defaults(empty={"status": "True"}
 _FAILURES = {"podFailurePolicy": Defaults(within={"rules": _PATTERN})}
 
 
-def _own_pods(path: str, spec: Object) -> list[Cause]:
+def _check_job_selector(path: str, spec: Object) -> list[Cause]:
     selector, at = spec.get("selector"), f"{path}.selector"
     if selector is None:
         return [fields.required(at), *check_labels_selected(spec, None)]
     return validate_label_selector(at, selector) or check_labels_selected(spec, selector)
 
 
-class JobStrategy(Templated):
+class JobStrategy(TemplatedStrategy):
     """Defaults and validates a Job.
 
     Its selector matches its uid, unless `manualSelector` is set.
@@ -86,18 +86,18 @@ class JobStrategy(Templated):
         super().prepare_create(obj)
         spec = obj.setdefault("spec", {})
         if not spec.get("manualSelector"):
-            _select_own(obj["metadata"], spec)
+            _generate_selector(obj["metadata"], spec)
 
     defaults = Defaults(
         made={
             "spec": Defaults(
                 absent={"completionMode": "NonIndexed", "suspend": False, "manualSelector": False},
                 within=_FAILURES,
-                then=_counts,
+                then=_default_job_counts,
             )
         }
     )
-    rules = Rules(("spec", validate_job, _own_pods))
+    rules = RuleTable(("spec", validate_job, _check_job_selector))
 
     def default(self, obj: Object) -> None:
         """Apply the Job's defaults; a Job without labels gets those of its pod template."""
@@ -115,16 +115,16 @@ class JobStrategy(Templated):
         An Indexed Job gets a warning if both `completions` and `parallelism` are very large.
         """
         spec = obj.get("spec", {})
-        of_template = warn_of_template("spec.template", spec.get("template", {}))
-        return [*names.warn_of_host_name(obj), *of_template, *_too_much(spec)]
+        of_template = pod_template_warnings("spec.template", spec.get("template", {}))
+        return [*names.host_name_warnings(obj), *of_template, *_oversized_job_warnings(spec)]
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check the generated selector, and that an indexed Job's pods get valid host names."""
         spec, meta = obj["spec"], obj["metadata"]
-        wrong = _generated(meta, spec)
+        wrong = _check_generated_selector(meta, spec)
         last = f"{meta.get('name', '')}-{spec.get('completions', 0) - 1}"
         indexed = spec["completionMode"] == "Indexed" and spec.get("completions", 0) > 0
-        if indexed and names.dns1123_label(last):
+        if indexed and names.dns1123_label_errors(last):
             detail = f"will not able to create pod with invalid DNS label: {last}"
             wrong.append(fields.invalid("metadata.name", meta.get("name", ""), detail))
         return wrong
@@ -132,15 +132,15 @@ class JobStrategy(Templated):
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of immutable fields; a suspended Job may change parts of its template."""
         was, is_ = old.get("spec", {}), new["spec"]
-        wrong = _completions(is_, was) + _unchanged(is_, was, "selector")
-        if not _generated(
+        wrong = _check_completions_update(is_, was) + _check_fields_unchanged(is_, was, "selector")
+        if not _check_generated_selector(
             old["metadata"], was
         ):  # an earlier release let `manualSelector` be turned off
-            wrong += _generated(new["metadata"], is_)
+            wrong += _check_generated_selector(new["metadata"], is_)
         resting = was.get("suspend") and not old.get("status", {}).get("active")
-        if not resting or _steered(is_) != _steered(was):
-            wrong += _unchanged(is_, was, "template")
-        return wrong + _unchanged(
+        if not resting or _immutable_template_part(is_) != _immutable_template_part(was):
+            wrong += _check_fields_unchanged(is_, was, "template")
+        return wrong + _check_fields_unchanged(
             is_,
             was,
             "completionMode",
@@ -155,7 +155,7 @@ class JobStrategy(Templated):
         return validate_job_status(new, old)
 
 
-def _unchanged(new: Object, old: Object, *names_: str) -> list[Cause]:
+def _check_fields_unchanged(new: Object, old: Object, *names_: str) -> list[Cause]:
     """Refuse changes of these spec fields; 0 and {} count as different from an absent field."""
     return [
         fields.invalid(f"spec.{name}", new.get(name), fields.IMMUTABLE)
@@ -164,15 +164,15 @@ def _unchanged(new: Object, old: Object, *names_: str) -> list[Cause]:
     ]
 
 
-def _too_much(spec: Object) -> list[str]:
+def _oversized_job_warnings(spec: Object) -> list[str]:
     much = spec.get("completions", 0) > _MANY and spec.get("parallelism", 0) > _MANY_AT_ONCE
     return [_TOO_MUCH] if much and spec.get("completionMode") == "Indexed" else []
 
 
-def _completions(new: Object, old: Object) -> list[Cause]:
+def _check_completions_update(new: Object, old: Object) -> list[Cause]:
     """Let `completions` change only in an indexed Job, and only to equal `parallelism`."""
     if new.get("completionMode") != "Indexed":
-        return _unchanged(new, old, "completions")
+        return _check_fields_unchanged(new, old, "completions")
     count = new.get("completions")
     if count in (None, old.get("completions"), new.get("parallelism")):
         return []
@@ -180,7 +180,7 @@ def _completions(new: Object, old: Object) -> list[Cause]:
     return [fields.invalid("spec.completions", count, detail)]
 
 
-def _select_own(meta: Object, spec: Object) -> None:
+def _generate_selector(meta: Object, spec: Object) -> None:
     uid, name = meta.get("uid", ""), meta.get("name", "")
     own = dict.fromkeys(_UID_LABELS, uid) | dict.fromkeys(_NAME_LABELS, name)
     labels = spec.setdefault("template", {}).setdefault("metadata", {}).setdefault("labels", {})
@@ -190,7 +190,7 @@ def _select_own(meta: Object, spec: Object) -> None:
     selected.setdefault(_UID_LABELS[-1], uid)
 
 
-def _generated(meta: Object, spec: Object) -> list[Cause]:
+def _check_generated_selector(meta: Object, spec: Object) -> list[Cause]:
     """Check that a Job's selector and labels are the generated ones, unless `manualSelector`."""
     if spec.get("manualSelector") or "selector" not in spec:
         return []
@@ -216,7 +216,7 @@ _NOTED = frozenset({"labels", "annotations"})
 _CONTAINERS = ("containers", "initContainers")
 
 
-def _steered(spec: Object) -> Any:
+def _immutable_template_part(spec: Object) -> Any:
     """Return a Job's pod template without the fields that may change while it is suspended.
 
     Those are labels, annotations, `nodeSelector`, node affinity, tolerations, scheduling gates and
@@ -234,12 +234,12 @@ def _steered(spec: Object) -> Any:
     return meta, pod, affinity
 
 
-def _schedule(path: str, schedule: str) -> list[Cause]:
-    why = refuse_schedule(schedule)
+def _check_schedule(path: str, schedule: str) -> list[Cause]:
+    why = schedule_error(schedule)
     return [fields.invalid(path, schedule, why)] if why else []
 
 
-def _no_selector(path: str, spec: Object) -> list[Cause]:
+def _forbid_selector(path: str, spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     if "selector" in spec:
         detail = "`selector` will be auto-generated"
@@ -249,7 +249,7 @@ def _no_selector(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-class CronJobStrategy(Templated):
+class CronJobStrategy(TemplatedStrategy):
     """Defaults and validates a CronJob."""
 
     pod_spec = "spec.jobTemplate.spec.template.spec"
@@ -258,7 +258,7 @@ class CronJobStrategy(Templated):
     @staticmethod
     def check_name(name: str, /) -> Sequence[str]:
         """Check a CronJob's name, which must leave room for the time suffix of its Jobs' names."""
-        wrong = names.dns1123_subdomain(name)
+        wrong = names.dns1123_subdomain_errors(name)
         if len(name) > _MAX_NAME:
             return (*wrong, f"must be no more than {_MAX_NAME} characters")
         return wrong
@@ -281,11 +281,11 @@ class CronJobStrategy(Templated):
             )
         }
     )
-    rules = Rules(
-        ("spec.schedule", REQUIRED, _schedule),
+    rules = RuleTable(
+        ("spec.schedule", REQUIRED, _check_schedule),
         ("spec.startingDeadlineSeconds", NOT_NEGATIVE),
         ("spec.concurrencyPolicy", REQUIRED, one_of("Allow", "Forbid", "Replace")),
-        ("spec.jobTemplate.spec", validate_job, _no_selector),
+        ("spec.jobTemplate.spec", validate_job, _forbid_selector),
         ("spec.successfulJobsHistoryLimit", NOT_NEGATIVE),
         ("spec.failedJobsHistoryLimit", NOT_NEGATIVE),
     )
@@ -301,22 +301,24 @@ class CronJobStrategy(Templated):
         """Return warnings on a CronJob's name, and the warnings of a Job for `jobTemplate`."""
         job = obj.get("spec", {}).get("jobTemplate", {}).get("spec", {})
         at = "spec.jobTemplate.spec.template"
-        of_template = warn_of_template(at, job.get("template", {}))
-        return [*names.warn_of_host_name(obj), *of_template, *_too_much(job)]
+        of_template = pod_template_warnings(at, job.get("template", {}))
+        return [*names.host_name_warnings(obj), *of_template, *_oversized_job_warnings(job)]
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check `timeZone`, and refuse a time zone inside `schedule`."""
         spec = obj["spec"]
-        return _zone_in_schedule(spec, {}) + _zone(spec)
+        return _check_zone_in_schedule(spec, {}) + _check_time_zone(spec)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check `timeZone` if it changes; allow `TZ=` in `schedule` only if it had one before."""
         spec, was = new["spec"], old.get("spec", {})
-        wrong = _zone_in_schedule(spec, was)
-        return wrong + _zone(spec) if spec.get("timeZone") != was.get("timeZone") else wrong
+        wrong = _check_zone_in_schedule(spec, was)
+        return (
+            wrong + _check_time_zone(spec) if spec.get("timeZone") != was.get("timeZone") else wrong
+        )
 
 
-def _zone_in_schedule(spec: Object, was: Object) -> list[Cause]:
+def _check_zone_in_schedule(spec: Object, was: Object) -> list[Cause]:
     schedule = spec.get("schedule", "")
     if "TZ" not in schedule:
         return []
@@ -329,7 +331,7 @@ def _zone_in_schedule(spec: Object, was: Object) -> list[Cause]:
     return [fields.invalid("spec.schedule", schedule, detail)]
 
 
-def _zone(spec: Object) -> list[Cause]:
+def _check_time_zone(spec: Object) -> list[Cause]:
     zone, at = spec.get("timeZone"), "spec.timeZone"
     if zone is None:
         return []
@@ -362,7 +364,7 @@ _JOB_WORDS = (
 a Job that is being deleted."""
 
 
-def _job_word(obj: Obj, _: float) -> str:
+def _job_status_cell(obj: Obj, _: float) -> str:
     for condition, word in _JOB_WORDS:
         holds = has_condition(obj, condition) or (
             not condition and obj["metadata"].get("deletionTimestamp")
@@ -372,7 +374,7 @@ def _job_word(obj: Obj, _: float) -> str:
     return "Running"
 
 
-def _done(obj: Obj, _: float) -> str:
+def _completions_cell(obj: Obj, _: float) -> str:
     spec, succeeded = obj.get("spec", {}), obj.get("status", {}).get("succeeded", 0)
     if spec.get("completions") is not None:
         return f"{succeeded}/{spec['completions']}"
@@ -380,7 +382,7 @@ def _done(obj: Obj, _: float) -> str:
     return f"{succeeded}/1 of {parallelism}" if parallelism > 1 else f"{succeeded}/1"
 
 
-def _lasted(obj: Obj, now: float) -> str:
+def _duration_cell(obj: Obj, now: float) -> str:
     status = obj.get("status", {})
     if not status.get("startTime"):
         return ""
@@ -388,17 +390,17 @@ def _lasted(obj: Obj, now: float) -> str:
     return format_duration(ended - parse_time(status["startTime"]))
 
 
-def _suspended(obj: Obj, _: float) -> str:
+def _suspend_cell(obj: Obj, _: float) -> str:
     suspend = obj.get("spec", {}).get("suspend")
     return UNSET if suspend is None else str(suspend)
 
 
-def _last(obj: Obj, now: float) -> str:
+def _last_schedule_cell(obj: Obj, now: float) -> str:
     last = obj.get("status", {}).get("lastScheduleTime")
-    return age(last, now) if last else NONE
+    return format_age(last, now) if last else NONE
 
 
-def _job_selector(obj: Obj, _: float) -> str:
+def _job_selector_cell(obj: Obj, _: float) -> str:
     job = (obj.get("spec", {}).get("jobTemplate") or {}).get("spec") or {}
     return selector_text(job.get("selector"))
 
@@ -407,17 +409,17 @@ ROWS = (
     Resource(
         kinds.CRON_JOB,
         CronJobStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Schedule", "spec.schedule", ""),
             ("Timezone", "spec.timeZone", NONE),
-            ("Suspend", _suspended),
-            ("Active:integer", count("status.active")),
-            ("Last Schedule", _last),
+            ("Suspend", _suspend_cell),
+            ("Active:integer", count_cell("status.active")),
+            ("Last Schedule", _last_schedule_cell),
             "Age",
-            ("Containers+", of_containers("spec.jobTemplate.spec.template", "name")),
-            ("Images+", of_containers("spec.jobTemplate.spec.template", "image")),
-            ("Selector+", _job_selector),
+            ("Containers+", containers_cell("spec.jobTemplate.spec.template", "name")),
+            ("Images+", containers_cell("spec.jobTemplate.spec.template", "image")),
+            ("Selector+", _job_selector_cell),
         ),
         short_names=("cj",),
         categories=ALL,
@@ -427,11 +429,11 @@ ROWS = (
     Resource(
         kinds.JOB,
         JobStrategy(),
-        columns(
+        build_columns(
             "Name",
-            ("Status", _job_word),
-            ("Completions", _done),
-            ("Duration", _lasted),
+            ("Status", _job_status_cell),
+            ("Completions", _completions_cell),
+            ("Duration", _duration_cell),
             "Age",
             *TEMPLATE,
             SELECTOR,

@@ -16,10 +16,10 @@ from wherry.api.kinds import ORDER, Kind
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import GVK, Refuse, Schema, kubernetes_schema
 from wherry.kinds.schema.check import Check
-from wherry.kinds.schema.zeros import get_zeros
+from wherry.kinds.schema.zeros import get_zero_table
 
 
-def _described() -> dict[Kind, Resource]:
+def _collect_built_in_resources() -> dict[Kind, Resource]:
     """Collect `ROWS` of all modules, sorted by `kinds.ORDER`; kinds that it lacks come last."""
     modules = sorted(module.name for module in iter_modules(wherry.kinds.__path__))
     rows: list[Resource] = []
@@ -29,7 +29,7 @@ def _described() -> dict[Kind, Resource]:
     return {row.kind: row for row in sorted(rows, key=lambda row: place.get(row.kind, len(place)))}
 
 
-BUILT_IN: Final[Mapping[Kind, Resource]] = MappingProxyType(_described())
+BUILT_IN: Final[Mapping[Kind, Resource]] = MappingProxyType(_collect_built_in_resources())
 """The kinds that every API server has."""
 KINDS: Final = tuple(row.kind for row in BUILT_IN.values() if row.storage_prefix)
 """The kinds with stored objects, which the garbage collector and the namespace controller visit."""
@@ -41,7 +41,7 @@ GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 def get_schema() -> Schema:
     """Return the schema of all built-in kinds, Kubernetes' and Wherry's, loaded at first use."""
     own = {name: each for row in BUILT_IN.values() for name, each in row.schema.items()}
-    return Schema(kubernetes_schema().definitions.with_types(own), get_zeros())
+    return Schema(kubernetes_schema().definitions.with_types(own), get_zero_table())
 
 
 def normalize(
@@ -84,31 +84,33 @@ class Catalogue:
             kind = row.kind
             self._rows[kind] = row
             self._by_address[kind.group, kind.version, kind.plural] = row
-        self._changed()
+        self._rebuild_indexes()
 
     def remove(self, *rows: Resource) -> None:
         """Remove kinds from those that the API server serves."""
         for row in rows:
             kind = row.kind
             del self._rows[kind], self._by_address[kind.group, kind.version, kind.plural]
-        self._changed()
+        self._rebuild_indexes()
 
-    def _changed(self) -> None:
+    def _rebuild_indexes(self) -> None:
         rows = self._rows.values()
         self._ordered = tuple(sorted(rows, key=lambda r: r.storage_prefix if r.custom else ""))
         self.version += 1
 
     @property
-    def rows(self) -> tuple[Resource, ...]:
+    def served_resources(self) -> tuple[Resource, ...]:
         """All served resources in discovery order: built-in ones, then custom ones by name."""
         return self._ordered
 
     @property
-    def stored(self) -> tuple[Resource, ...]:
+    def stored_resources(self) -> tuple[Resource, ...]:
         """The resources that are stored, each with its own key prefix and watch cache."""
         return tuple(row for row in self._rows.values() if row.storage_prefix)
 
-    def at(self, group: str, version: str, plural: str, by: str = "registry") -> Resource | None:
+    def find_by_plural(
+        self, group: str, version: str, plural: str, by: str = "registry"
+    ) -> Resource | None:
         """Return the `Resource` at a request's group, version and plural, or None.
 
         The result is also None if the resource's `answered_by` is not the handler named `by`.
@@ -121,12 +123,12 @@ class Catalogue:
             raise ServiceUnavailableError("custom resources are not loaded yet", retry_after_s=1)
         return row if row is not None and row.answered_by == by else None
 
-    def find(self, api_version: str, kind: str) -> Resource | None:
+    def find_by_api_kind(self, api_version: str, kind: str) -> Resource | None:
         """Return the served `Resource` for an object's apiVersion and kind, or None."""
         named = (row for row in self._ordered if row.kind.kind == kind)
         return next((row for row in named if row.kind.api_version == api_version), None)
 
-    def of(self, kind: Kind) -> Resource:
+    def resource_for(self, kind: Kind) -> Resource:
         """Return the `Resource` that describes a served kind.
 
         Raises:

@@ -16,11 +16,11 @@ from typing import Any, ClassVar, Final
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, Obj, columns, format_duration
-from wherry.kinds.pem import certificates_fault, groups_of_request
+from wherry.kinds.columns import NONE, Obj, build_columns, format_duration
+from wherry.kinds.pem import certificates_error, groups_of_request
 from wherry.kinds.resource import STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.strategy import Strategy, keep
+from wherry.kinds.strategy import Strategy, keep_field
 
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
@@ -66,7 +66,7 @@ _TOLD_BY_SERVER = ("username", "uid", "groups", "extra")
 class CertificateSigningRequestStrategy(Strategy):
     """Validates a CertificateSigningRequest, whose spec is immutable."""
 
-    check_name = staticmethod(names.path_segment)
+    check_name = staticmethod(names.path_segment_errors)
     first_status: ClassVar[Object] = {}
 
     def prepare_create(self, obj: Object) -> None:
@@ -78,13 +78,13 @@ class CertificateSigningRequestStrategy(Strategy):
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the stored spec and status: an update changes only metadata."""
         super().prepare_update(new, old)
-        keep(new, old, "spec")
+        keep_field(new, old, "spec")
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Keep the conditions Approved and Denied: only the `approval` subresource changes them."""
-        conditions = list(_conditions(new))
+        conditions = list(_status_conditions(new))
         for type_ in _DECISIONS:
-            were = [c for c in _conditions(old) if c.get("type") == type_]
+            were = [c for c in _status_conditions(old) if c.get("type") == type_]
             at = [i for i, c in enumerate(conditions) if c.get("type") == type_]
             if len(were) == len(at):
                 for index, was in zip(at, were, strict=True):
@@ -100,7 +100,7 @@ class CertificateSigningRequestStrategy(Strategy):
             requested_groups(spec.get("request", ""))
         except ValueError as error:
             wrong.append(fields.invalid("spec.request", spec.get("request", ""), str(error)))
-        wrong += _usages(spec.get("usages", ()))
+        wrong += _check_usages(spec.get("usages", ()))
         wrong += check_signer("spec.signerName", spec.get("signerName", ""))
         seconds = spec.get("expirationSeconds")
         if seconds is not None and seconds < _LEAST_S:
@@ -113,13 +113,13 @@ class CertificateSigningRequestStrategy(Strategy):
 
         A status update may not add Approved or Denied.
         """
-        wrong = _each_condition(new)
+        wrong = _check_conditions(new)
         was = old.get("status", {}).get("certificate")
         certificate = new.get("status", {}).get("certificate")
         if certificate and certificate != was:
-            wrong += _certificate(certificate)
-        wrong += _removed(new, old)
-        now, before = _counts(new), _counts(old)
+            wrong += _check_certificate(certificate)
+        wrong += _forbid_removed_conditions(new, old)
+        now, before = _count_condition_types(new), _count_condition_types(old)
         for type_ in _DECISIONS:
             if now[type_] > before[type_]:
                 detail = f'updates may not add a condition of type "{type_}"'
@@ -135,16 +135,16 @@ def validate_approval(new: Object, old: Object) -> list[Cause]:
 
     Each condition must be valid, and Approved, Denied and Failed may not be removed.
     """
-    return _each_condition(new) + _removed(new, old)
+    return _check_conditions(new) + _forbid_removed_conditions(new, old)
 
 
-def _each_condition(new: Object) -> list[Cause]:
+def _check_conditions(new: Object) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
-    for index, condition in enumerate(_conditions(new)):
+    for index, condition in enumerate(_status_conditions(new)):
         path = f"status.conditions[{index}]"
         type_ = condition.get("type", "")
-        wrong += _condition(path, type_, condition.get("status", ""))
+        wrong += _check_condition(path, type_, condition.get("status", ""))
         if type_ in _DECISIONS and not seen.isdisjoint({*_DECISIONS} - {type_}):
             detail = "Approved and Denied conditions are mutually exclusive"
             wrong.append(fields.invalid(f"{path}.type", type_, detail))
@@ -154,8 +154,8 @@ def _each_condition(new: Object) -> list[Cause]:
     return wrong
 
 
-def _removed(new: Object, old: Object) -> list[Cause]:
-    now, before = _counts(new), _counts(old)
+def _forbid_removed_conditions(new: Object, old: Object) -> list[Cause]:
+    now, before = _count_condition_types(new), _count_condition_types(old)
     return [
         fields.forbidden(
             "status.conditions", f'updates may not remove a condition of type "{type_}"'
@@ -165,16 +165,16 @@ def _removed(new: Object, old: Object) -> list[Cause]:
     ]
 
 
-def _counts(obj: Object) -> Counter[str]:
-    return Counter(condition.get("type", "") for condition in _conditions(obj))
+def _count_condition_types(obj: Object) -> Counter[str]:
+    return Counter(condition.get("type", "") for condition in _status_conditions(obj))
 
 
 def requested_groups(request: str) -> tuple[str, ...]:
     """Return the subject's organisations (groups) in a CSR's `spec.request`, base64 of PEM."""
-    return groups_of_request(decode(request))
+    return groups_of_request(decode_base64(request))
 
 
-def decode(text: str) -> bytes:
+def decode_base64(text: str) -> bytes:
     """Decode base64.
 
     Raises:
@@ -186,12 +186,12 @@ def decode(text: str) -> bytes:
         raise ValueError(f"illegal base64 data: {error}") from error
 
 
-def _conditions(obj: Object) -> Sequence[dict[str, Any]]:
+def _status_conditions(obj: Object) -> Sequence[dict[str, Any]]:
     found: Sequence[dict[str, Any]] = obj.get("status", {}).get("conditions", ())
     return found
 
 
-def _condition(path: str, type_: str, status: str) -> list[Cause]:
+def _check_condition(path: str, type_: str, status: str) -> list[Cause]:
     wrong = [] if type_ else [fields.required(f"{path}.type")]
     allowed = ("True",) if type_ in _FINAL else ("False", "True", "Unknown")
     if not status:
@@ -201,7 +201,7 @@ def _condition(path: str, type_: str, status: str) -> list[Cause]:
     return wrong
 
 
-def _usages(usages: Sequence[str]) -> list[Cause]:
+def _check_usages(usages: Sequence[str]) -> list[Cause]:
     if not usages:
         return [fields.required("spec.usages")]
     wrong = [
@@ -229,17 +229,17 @@ def check_signer(path: str, name: str) -> list[Cause]:
         return [fields.invalid(path, name, detail)]
     domain, _, rest = name.partition("/")
     wrong = [fields.too_long(path, _MAX_DOMAIN)] if len(domain) > _MAX_DOMAIN else []
-    wrong += _labels(path, domain, names.dns1123_label)
+    wrong += _check_dns_labels(path, domain, names.dns1123_label_errors)
     if "." not in domain:
         detail = "should be a domain with at least two segments separated by dots"
         wrong.append(fields.invalid(path, domain, detail))
-    wrong += _labels(path, rest, names.dns1123_subdomain)
+    wrong += _check_dns_labels(path, rest, names.dns1123_subdomain_errors)
     if len(name) > _MAX_SIGNER:
         wrong.append(fields.too_long(path, _MAX_SIGNER))
     return wrong
 
 
-def _labels(path: str, text: str, rule: names.NameRule) -> list[Cause]:
+def _check_dns_labels(path: str, text: str, rule: names.NameRule) -> list[Cause]:
     """Check each dot-separated label of a name, and report the first that is invalid."""
     for label in text.split("."):
         if reasons := rule(label):
@@ -250,21 +250,21 @@ def _labels(path: str, text: str, rule: names.NameRule) -> list[Cause]:
     return []
 
 
-def _certificate(text: str) -> list[Cause]:
+def _check_certificate(text: str) -> list[Cause]:
     try:
-        fault = certificates_fault(decode(text))
+        fault = certificates_error(decode_base64(text))
     except ValueError as error:
         fault = str(error)
     return [fields.invalid("status.certificate", "<certificate data>", fault)] if fault else []
 
 
-def _asked_for(obj: Obj, _: float) -> str:
+def _requested_duration_cell(obj: Obj, _: float) -> str:
     seconds = obj.get("spec", {}).get("expirationSeconds")
     return NONE if seconds is None else format_duration(seconds)
 
 
-def _word(obj: Obj, _: float) -> str:
-    types = {c.get("type") for c in _conditions(obj)}
+def _condition_cell(obj: Obj, _: float) -> str:
+    types = {c.get("type") for c in _status_conditions(obj)}
     word = DENIED if DENIED in types else APPROVED if APPROVED in types else "Pending"
     word += f",{FAILED}" if FAILED in types else ""
     return word + (",Issued" if obj.get("status", {}).get("certificate") else "")
@@ -274,13 +274,13 @@ ROWS = (
     Resource(
         kinds.CERTIFICATE_SIGNING_REQUEST,
         CertificateSigningRequestStrategy(),
-        columns(
+        build_columns(
             "Name",
             "Age",
             ("SignerName", "spec.signerName", NONE),
             ("Requestor", "spec.username", ""),
-            ("RequestedDuration", _asked_for),
-            ("Condition", _word),
+            ("RequestedDuration", _requested_duration_cell),
+            ("Condition", _condition_cell),
         ),
         short_names=("csr",),
         subresources=(STATUS, Subresource("approval")),

@@ -4,13 +4,13 @@ from typing import Final
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import UNSET, columns, flag
+from wherry.kinds.columns import UNSET, boolean_cell, build_columns
 from wherry.kinds.pod.resources import validate_resources
 from wherry.kinds.pod.scheduling import check_preemption, validate_toleration
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import LABEL, REQUIRED, Rules
+from wherry.kinds.rules.table import LABEL, REQUIRED, RuleTable
 from wherry.kinds.strategy import Strategy
 
 _HIGHEST_OF_USERS = 1_000_000_000
@@ -23,11 +23,11 @@ _MATCHED = ("key", "operator", "value", "effect")
 _RESERVED = "priority class names with 'system-' prefix are reserved for system use only"
 
 
-def _number(_: str, obj: Object) -> list[Cause]:
+def _check_reserved_priority(_: str, obj: Object) -> list[Cause]:
     """Refuse a PriorityClass that uses a `system-` name or a value reserved for the system."""
     name, value = obj["metadata"].get("name", ""), obj["value"]
     if name.startswith("system-"):
-        why = _not_systems(name, value, default=obj.get("globalDefault", False))
+        why = _system_class_error(name, value, default=obj.get("globalDefault", False))
         return [fields.forbidden("metadata.name", f"{_RESERVED}. error: {why}")] if why else []
     if value <= _HIGHEST_OF_USERS:
         return []
@@ -35,7 +35,7 @@ def _number(_: str, obj: Object) -> list[Cause]:
     return [fields.forbidden("value", detail)]
 
 
-def _not_systems(name: str, value: int, *, default: bool) -> str:
+def _system_class_error(name: str, value: int, *, default: bool) -> str:
     if name not in SYSTEM_CLASSES:
         return f"{name} is not a known system priority class"
     if value != SYSTEM_CLASSES[name]:
@@ -49,7 +49,7 @@ class PriorityClassStrategy(Strategy):
     generation = True
     defaults = Defaults(absent={"preemptionPolicy": "PreemptLowerPriority", "value": 0})
     fixed = ("preemptionPolicy",)
-    _once = Rules(("", _number), ("preemptionPolicy", check_preemption))
+    _once = RuleTable(("", _check_reserved_priority), ("preemptionPolicy", check_preemption))
 
     def validate_create(self, obj: Object) -> list[Cause]:
         return self._once("", obj)
@@ -61,11 +61,11 @@ class PriorityClassStrategy(Strategy):
         return changed + super().validate_update(new, old)
 
 
-def _overhead(path: str, overhead: Object) -> list[Cause]:
+def _check_overhead(path: str, overhead: Object) -> list[Cause]:
     return validate_resources(path, {"limits": overhead.get("podFixed", {})})
 
 
-def _distinct(path: str, tolerations: list[Object]) -> list[Cause]:
+def _check_unique_tolerations(path: str, tolerations: list[Object]) -> list[Cause]:
     """Refuse duplicate tolerations; `tolerationSeconds` is ignored in the comparison."""
     first: dict[tuple[str, ...], int] = {}
     return [
@@ -81,12 +81,12 @@ class RuntimeClassStrategy(Strategy):
     any_finalizer = True
     create_on_update = True
     unconditional_update = False
-    rules = Rules(
+    rules = RuleTable(
         ("handler", REQUIRED, LABEL),
-        ("overhead", _overhead),
+        ("overhead", _check_overhead),
         ("scheduling.nodeSelector", names.check_labels),
         ("scheduling.tolerations[]", validate_toleration),
-        ("scheduling.tolerations", _distinct),
+        ("scheduling.tolerations", _check_unique_tolerations),
     )
     fixed = ("handler",)
 
@@ -95,10 +95,10 @@ ROWS = (
     Resource(
         kinds.PRIORITY_CLASS,
         PriorityClassStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Value:integer", "value", 0),
-            ("Global-Default:boolean", flag("globalDefault")),
+            ("Global-Default:boolean", boolean_cell("globalDefault")),
             "Age",
             ("PreemptionPolicy", "preemptionPolicy", UNSET),
         ),
@@ -108,7 +108,7 @@ ROWS = (
     Resource(
         kinds.RUNTIME_CLASS,
         RuntimeClassStrategy(),
-        columns("Name", ("Handler", "handler", ""), "Age"),
+        build_columns("Name", ("Handler", "handler", ""), "Age"),
         effect="adds overhead, node selector and tolerations to new pods; their sandboxes run with its handler",
     ),
 )

@@ -1,10 +1,10 @@
 """Validation and `kubectl get` columns of the kind Lease (coordination.k8s.io)."""
 
 from wherry.api import Object, kinds
-from wherry.kinds.columns import columns
+from wherry.kinds.columns import build_columns
 from wherry.kinds.resource import Resource
-from wherry.kinds.rules.defaulting import drop_unused
-from wherry.kinds.rules.table import NOT_NEGATIVE, Rules, at_least
+from wherry.kinds.rules.defaulting import drop_unused_gated_fields
+from wherry.kinds.rules.table import NOT_NEGATIVE, RuleTable, at_least
 from wherry.kinds.strategy import Strategy
 
 
@@ -14,7 +14,7 @@ class LeaseStrategy(Strategy):
     create_on_update = True
     any_finalizer = True
     unconditional_update = False
-    rules = Rules(
+    rules = RuleTable(
         ("spec.leaseDurationSeconds", at_least(1, "must be greater than 0")),
         ("spec.leaseTransitions", NOT_NEGATIVE),
     )
@@ -25,14 +25,16 @@ class LeaseStrategy(Strategy):
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Drop `strategy` and `preferredHolder`, unless the stored Lease has them."""
-        drop_unused(new.get("spec", {}), old.get("spec", {}), "strategy", "preferredHolder")
+        drop_unused_gated_fields(
+            new.get("spec", {}), old.get("spec", {}), "strategy", "preferredHolder"
+        )
 
 
 ROWS = (
     Resource(
         kinds.LEASE,
         LeaseStrategy(),
-        columns("Name", ("Holder", "spec.holderIdentity", ""), "Age"),
+        build_columns("Name", ("Holder", "spec.holderIdentity", ""), "Age"),
         effect="leader election, node heartbeats",
     ),
 )

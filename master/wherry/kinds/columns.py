@@ -53,7 +53,7 @@ class Columns:
     cells: Callable[[Obj, float], list[Any]]
 
 
-def columns(*described: str | tuple[str, Cell] | tuple[str, str, Any]) -> Columns:
+def build_columns(*described: str | tuple[str, Cell] | tuple[str, str, Any]) -> Columns:
     """Build a kind's `kubectl get` columns, one for each argument.
 
     An argument is "Name", "Age", `(title, cell function)` or `(title, field path, text if empty)`.
@@ -63,14 +63,16 @@ def columns(*described: str | tuple[str, Cell] | tuple[str, str, Any]) -> Column
     for each in described:
         if isinstance(each, str):
             titles.append(each)
-            cells.append(created if each == "Age" else _name)
+            cells.append(age_cell if each == "Age" else _name_cell)
         else:
             titles.append(each[0])
-            cells.append(each[1] if len(each) == 2 else field(each[1], each[2]))
-    return titled("|".join(titles), lambda obj, now: [cell(obj, now) for cell in cells])
+            cells.append(each[1] if len(each) == 2 else field_cell(each[1], each[2]))
+    return columns_from_titles(
+        "|".join(titles), lambda obj, now: [cell(obj, now) for cell in cells]
+    )
 
 
-def titled(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
+def columns_from_titles(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
     """Build `kubectl get` columns from `titles` such as `Name|Ready|Count:integer|IP+`.
 
     A `+` marks a column for `-o wide`. `cells` computes an object's whole row.
@@ -83,7 +85,7 @@ def titled(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
     return Columns(tuple(shown), cells)
 
 
-def field(path: str, otherwise: Any = "") -> Cell:
+def field_cell(path: str, otherwise: Any = "") -> Cell:
     """Return a cell function that shows the field at `path`, or `otherwise` if it is empty."""
     names = path.split(".")
 
@@ -98,15 +100,15 @@ def field(path: str, otherwise: Any = "") -> Cell:
     return cell
 
 
-def count(path: str) -> Cell:
+def count_cell(path: str) -> Cell:
     """Return a table cell function that shows the length of the list or map at `path`."""
-    found = field(path, ())
+    found = field_cell(path, ())
     return lambda obj, now: len(found(obj, now))
 
 
-def flag(path: str) -> Cell:
+def boolean_cell(path: str) -> Cell:
     """Return a table cell function that shows the boolean at `path`, False if it is absent."""
-    found = field(path, otherwise=False)
+    found = field_cell(path, otherwise=False)
     return lambda obj, now: bool(found(obj, now))
 
 
@@ -114,16 +116,16 @@ def name_of(obj: Obj) -> str:
     return str(obj["metadata"].get("name", ""))
 
 
-def _name(obj: Obj, _: float) -> str:
+def _name_cell(obj: Obj, _: float) -> str:
     return name_of(obj)
 
 
-def created(obj: Obj, now: float) -> str:
+def age_cell(obj: Obj, now: float) -> str:
     """Return an object's AGE cell, such as `3h20m`, at `now` (epoch seconds)."""
-    return age(obj["metadata"].get("creationTimestamp"), now)
+    return format_age(obj["metadata"].get("creationTimestamp"), now)
 
 
-GENERIC: Final = columns(
+GENERIC: Final = build_columns(
     "Name", ("Created At:date", lambda obj, _: obj["metadata"].get("creationTimestamp") or UNKNOWN)
 )
 """The columns of `kubectl get` for a kind that defines none."""
@@ -142,24 +144,24 @@ def selector_text(selector: Obj | None) -> str:
     return format_selector(selector or {}) or NONE
 
 
-def shortened(parts: list[str], most: int = 3) -> str:
+def join_truncated(parts: list[str], most: int = 3) -> str:
     """Join the first `most` texts for a cell, and count the rest: `a,b,c + 2 more...`."""
     more, text = len(parts) - most, ",".join(parts[:most])
     return f"{text} + {more} more..." if more > 0 else text
 
 
-def of_containers(path: str, what: str) -> Cell:
+def containers_cell(path: str, what: str) -> Cell:
     """Return a cell function that lists one field of all containers, separated by commas.
 
     `path` leads to the pod template, and `what` is the field: "name" or "image".
     """
-    found = field(f"{path}.spec.containers", ())
+    found = field_cell(f"{path}.spec.containers", ())
     return lambda obj, now: ",".join(each.get(what, "") for each in found(obj, now))
 
 
 TEMPLATE: Final = (
-    ("Containers+", of_containers("spec.template", "name")),
-    ("Images+", of_containers("spec.template", "image")),
+    ("Containers+", containers_cell("spec.template", "name")),
+    ("Images+", containers_cell("spec.template", "image")),
 )
 """The columns CONTAINERS and IMAGES of kinds that have a pod template."""
 SELECTOR: Final = ("Selector+", lambda obj, _: selector_text(obj.get("spec", {}).get("selector")))
@@ -186,25 +188,25 @@ def format_duration(seconds: float) -> str:
     whole = max(int(seconds), 0)
     for below, text in (
         (2 * _MINUTE, f"{whole}s"),
-        (10 * _MINUTE, _two(whole, _MINUTE, "m", 1, "s")),
+        (10 * _MINUTE, _format_two_units(whole, _MINUTE, "m", 1, "s")),
         (3 * _HOUR, f"{whole // _MINUTE}m"),
-        (8 * _HOUR, _two(whole, _HOUR, "h", _MINUTE, "m")),
+        (8 * _HOUR, _format_two_units(whole, _HOUR, "h", _MINUTE, "m")),
         (2 * _DAY, f"{whole // _HOUR}h"),
-        (8 * _DAY, _two(whole, _DAY, "d", _HOUR, "h")),
+        (8 * _DAY, _format_two_units(whole, _DAY, "d", _HOUR, "h")),
         (2 * _YEAR, f"{whole // _DAY}d"),
-        (8 * _YEAR, _two(whole, _YEAR, "y", _DAY, "d")),
+        (8 * _YEAR, _format_two_units(whole, _YEAR, "y", _DAY, "d")),
     ):
         if whole < below:
             return text
     return f"{whole // _YEAR}y"
 
 
-def _two(whole: int, unit: int, name: str, smaller: int, smaller_name: str) -> str:
+def _format_two_units(whole: int, unit: int, name: str, smaller: int, smaller_name: str) -> str:
     rest = whole % unit // smaller
     return f"{whole // unit}{name}{rest}{smaller_name}" if rest else f"{whole // unit}{name}"
 
 
-def age(timestamp: str | None, now: float) -> str:
+def format_age(timestamp: str | None, now: float) -> str:
     """Format the time from an RFC 3339 `timestamp` to `now`; `<unknown>` if unset or invalid."""
     if not timestamp:
         return UNKNOWN

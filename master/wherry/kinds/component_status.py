@@ -10,7 +10,7 @@ from typing import Final
 
 from wherry.api import Object, kinds
 from wherry.api.times import parse_time
-from wherry.kinds.columns import Cell, Obj, columns, condition_of
+from wherry.kinds.columns import Cell, Obj, build_columns, condition_of
 from wherry.kinds.resource import Resource
 
 NAMESPACE: Final = "kube-system"
@@ -30,11 +30,14 @@ def component_statuses(leases: Iterable[Object], *, now: float) -> list[Object]:
         now: Epoch seconds.
     """
     by_name = {lease["metadata"]["name"]: lease for lease in leases}
-    found = {name: _problem(by_name.get(lease), now) for name, lease in COMPONENTS.items()}
-    return [_status(name, problem) for name, problem in sorted((found | {STORE: ""}).items())]
+    found = {name: _lease_problem(by_name.get(lease), now) for name, lease in COMPONENTS.items()}
+    return [
+        _build_component_status(name, problem)
+        for name, problem in sorted((found | {STORE: ""}).items())
+    ]
 
 
-def _problem(lease: Object | None, now: float) -> str:
+def _lease_problem(lease: Object | None, now: float) -> str:
     spec = (lease or {}).get("spec") or {}
     if not spec.get("holderIdentity"):
         return "nobody leads"
@@ -44,7 +47,7 @@ def _problem(lease: Object | None, now: float) -> str:
     return ""
 
 
-def _status(name: str, problem: str) -> Object:
+def _build_component_status(name: str, problem: str) -> Object:
     condition = {"type": "Healthy", "status": "False" if problem else "True"}
     condition |= {"message": "", "error": problem} if problem else {"message": "ok"}
     return {
@@ -55,26 +58,26 @@ def _status(name: str, problem: str) -> Object:
     }
 
 
-def _healthy(field: str, otherwise: str = "") -> Cell:
+def _healthy_condition_cell(field: str, otherwise: str = "") -> Cell:
     def cell(obj: Obj, _: float) -> str:
         return str((condition_of({"status": obj}, "Healthy") or {}).get(field, otherwise))
 
     return cell
 
 
-def _word(obj: Obj, now: float) -> str:
+def _status_cell(obj: Obj, now: float) -> str:
     words = {"True": "Healthy", "False": "Unhealthy"}
-    return words.get(_healthy("status")(obj, now), "Unknown")
+    return words.get(_healthy_condition_cell("status")(obj, now), "Unknown")
 
 
 ROWS = (
     Resource(
         kinds.COMPONENT_STATUS,
-        columns=columns(
+        columns=build_columns(
             "Name",
-            ("Status", _word),
-            ("Message", _healthy("message")),
-            ("Error", _healthy("error")),
+            ("Status", _status_cell),
+            ("Message", _healthy_condition_cell("message")),
+            ("Error", _healthy_condition_cell("error")),
         ),
         short_names=("cs",),
         verbs=("get", "list"),

@@ -7,12 +7,12 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import Obj, columns, count
+from wherry.kinds.columns import Obj, build_columns, count_cell
 from wherry.kinds.pem import key_pair_warnings
 from wherry.kinds.resource import Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import Rules
+from wherry.kinds.rules.table import RuleTable
 from wherry.kinds.schema.scalar import json_type
 from wherry.kinds.strategy import Strategy
 
@@ -35,22 +35,22 @@ class ConfigMapStrategy(Strategy):
         text, binary = obj.get("data", {}), obj.get("binaryData", {})
         wrong: list[Cause] = []
         for key in text:
-            wrong += names.check(f"data[{key}]", key, names.config_key)
+            wrong += names.check(f"data[{key}]", key, names.config_key_errors)
             if key in binary:
                 detail = "duplicate of key present in binaryData"
                 wrong.append(fields.invalid(f"data[{key}]", key, detail))
         for key in binary:
-            wrong += names.check(f"binaryData[{key}]", key, names.config_key)
+            wrong += names.check(f"binaryData[{key}]", key, names.config_key_errors)
         size = sum(len(v.encode()) for v in text.values())
         size += sum(len(v) * 3 // 4 - v[-2:].count("=") for v in binary.values())
         return [*wrong, fields.too_long("[]", MAX_BYTES)] if size > MAX_BYTES else wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of `data` and `binaryData` if the ConfigMap is `immutable`."""
-        return _immutable(new, old, "data", "binaryData")
+        return _check_immutable_data(new, old, "data", "binaryData")
 
 
-def _immutable(new: Object, old: Object, *contents: str) -> list[Cause]:
+def _check_immutable_data(new: Object, old: Object, *contents: str) -> list[Cause]:
     if not old.get("immutable"):
         return []
     changed = [field for field in contents if new.get(field, {}) != old.get(field, {})]
@@ -60,18 +60,18 @@ def _immutable(new: Object, old: Object, *contents: str) -> list[Cause]:
     ]
 
 
-def _encoded(secret: Object) -> None:
+def _merge_string_data(secret: Object) -> None:
     """Move a Secret's `stringData` into `data`, base64-encoded."""
     if plain := secret.pop("stringData", None):
         encoded = {k: base64.b64encode(v.encode()).decode() for k, v in plain.items()}
         secret["data"] = {**secret.get("data", {}), **encoded}
 
 
-def _values_of(path: str, data: Object) -> list[Cause]:
+def _check_data_entries(path: str, data: Object) -> list[Cause]:
     wrong: list[Cause] = []
     size = 0
     for key, value in data.items():
-        wrong += names.check(f"{path}[{key}]", key, names.config_key)
+        wrong += names.check(f"{path}[{key}]", key, names.config_key_errors)
         try:
             size += len(base64.b64decode(value, validate=True))
         except binascii.Error:
@@ -79,7 +79,7 @@ def _values_of(path: str, data: Object) -> list[Cause]:
     return [*wrong, fields.too_long(path, MAX_BYTES)] if size > MAX_BYTES else wrong
 
 
-def _of_type(_: str, obj: Object) -> list[Cause]:
+def _check_keys_for_type(_: str, obj: Object) -> list[Cause]:
     kind, data = obj["type"], obj.get("data", {})
     missing = [f"data[{key}]" for key in _REQUIRED_KEYS.get(kind, ()) if key not in data]
     if kind == "kubernetes.io/ssh-auth" and not data.get("ssh-privatekey"):
@@ -90,11 +90,11 @@ def _of_type(_: str, obj: Object) -> list[Cause]:
     if kind == "kubernetes.io/service-account-token" and not account:
         missing = [f"metadata.annotations[{_ACCOUNT}]"]
     if kind in _DOCKER and not missing:
-        return _docker_config(_DOCKER[kind], data)
+        return _check_docker_config(_DOCKER[kind], data)
     return [fields.required(path) for path in missing]
 
 
-def _docker_config(key: str, data: Object) -> list[Cause]:
+def _check_docker_config(key: str, data: Object) -> list[Cause]:
     try:
         found = orjson.loads(base64.b64decode(data[key]))
     except ValueError as error:  # also what binascii and orjson raise
@@ -110,12 +110,12 @@ def _docker_config(key: str, data: Object) -> list[Cause]:
 class SecretStrategy(Strategy):
     """Defaults and validates a Secret. `stringData` is merged into `data`, and never stored."""
 
-    defaults = Defaults(empty={"type": "Opaque"}, then=_encoded)
-    rules = Rules(("data", _values_of), ("", _of_type))
+    defaults = Defaults(empty={"type": "Opaque"}, then=_merge_string_data)
+    rules = RuleTable(("data", _check_data_entries), ("", _check_keys_for_type))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse a change of `type`, and of `data` if the Secret is `immutable`."""
-        wrong = _immutable(new, old, "data")
+        wrong = _check_immutable_data(new, old, "data")
         if new.get("type") == old.get("type"):
             return wrong
         return [fields.invalid("type", new.get("type"), fields.IMMUTABLE), *wrong]
@@ -124,10 +124,10 @@ class SecretStrategy(Strategy):
         """Warn of a TLS Secret whose `tls.key` does not match `tls.crt`."""
         if obj.get("type") != _TLS:
             return []
-        return key_pair_warnings(_plain(obj, "tls.crt"), _plain(obj, "tls.key"))
+        return key_pair_warnings(_decoded_value(obj, "tls.crt"), _decoded_value(obj, "tls.key"))
 
 
-def _plain(obj: Object, key: str) -> bytes:
+def _decoded_value(obj: Object, key: str) -> bytes:
     text = obj.get("stringData", {}).get(key)
     if text is not None:
         return str(text).encode()
@@ -149,7 +149,7 @@ class ServiceAccountStrategy(Strategy):
         self.prepare_create(new)
 
 
-def _values(obj: Obj, _: float) -> int:
+def _data_count_cell(obj: Obj, _: float) -> int:
     return len(obj.get("data") or ()) + len(obj.get("binaryData") or ())
 
 
@@ -158,21 +158,21 @@ ROWS = (
     Resource(
         kinds.CONFIG_MAP,
         ConfigMapStrategy(),
-        columns("Name", ("Data", _values), "Age"),
+        build_columns("Name", ("Data", _data_count_cell), "Age"),
         short_names=("cm",),
         effect="mounted and read into the environment by the agent",
     ),
     Resource(
         kinds.SECRET,
         SecretStrategy(),
-        columns("Name", ("Type", "type", ""), ("Data", count("data")), "Age"),
+        build_columns("Name", ("Type", "type", ""), ("Data", count_cell("data")), "Age"),
         field_selectors=("type",),
         effect="mounted and read into the environment by the agent",
     ),
     Resource(
         kinds.SERVICE_ACCOUNT,
         ServiceAccountStrategy(),
-        columns("Name", ("Secrets", count("secrets")), "Age"),
+        build_columns("Name", ("Secrets", count_cell("secrets")), "Age"),
         short_names=("sa",),
         subresources=(_TOKEN,),
         returns_deleted=True,

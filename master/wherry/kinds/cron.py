@@ -53,7 +53,7 @@ class ScheduleError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class CronSchedule:
     """A parsed cron schedule: the minutes, hours, days, months and weekdays that match.
 
     If both `days` and `weekdays` are restricted (`any_day` is false), a date need match only one of
@@ -68,7 +68,7 @@ class Schedule:
     any_day: bool = True
     every_s: int = 0
 
-    def next(self, after: float, zone: tzinfo = UTC) -> float | None:
+    def next_time(self, after: float, zone: tzinfo = UTC) -> float | None:
         """Return the schedule's first time after `after` (epoch seconds); None if never due."""
         if self.every_s:
             return float(int(after) + self.every_s)
@@ -76,7 +76,7 @@ class Schedule:
         end = now + _YEARS * 366 * 86_400
         while now < end:
             local = datetime.fromtimestamp(now, zone)
-            if not self._on(local.date()):
+            if not self._matches_day(local.date()):
                 midnight = datetime.combine(local.date() + timedelta(days=1), datetime.min.time())
                 now = max(int(midnight.replace(tzinfo=zone).timestamp()), now + 60)
             elif local.hour not in self.hours:
@@ -87,20 +87,20 @@ class Schedule:
                 return float(now)
         return None
 
-    def _on(self, day: date) -> bool:
+    def _matches_day(self, day: date) -> bool:
         if day.month not in self.months:
             return False
         by_month, by_week = day.day in self.days, day.isoweekday() % 7 in self.weekdays
         return by_month and by_week if self.any_day else by_month or by_week
 
 
-def zone_in(text: str) -> str:
+def schedule_time_zone(text: str) -> str:
     """Return the time zone in a cron schedule's `TZ=` or `CRON_TZ=` prefix; "" if it has none."""
     first = text.partition(" ")[0]
     return first.partition("=")[2] if text.startswith(_ZONES) else ""
 
 
-def refuse_schedule(text: str) -> str:
+def schedule_error(text: str) -> str:
     """Return the parse error of the cron schedule `text`, or "" if the schedule is valid."""
     try:
         parse_schedule(text)
@@ -109,8 +109,8 @@ def refuse_schedule(text: str) -> str:
     return ""
 
 
-def parse_schedule(text: str) -> Schedule:
-    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`zone_in` reads that).
+def parse_schedule(text: str) -> CronSchedule:
+    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`schedule_time_zone` reads that).
 
     Raises:
         ScheduleError: `text` is not a valid schedule.
@@ -120,7 +120,7 @@ def parse_schedule(text: str) -> Schedule:
     if not text:
         raise ScheduleError("empty spec string")
     if text.startswith("@every "):
-        return Schedule(every_s=_seconds(text))
+        return CronSchedule(every_s=_parse_interval_s(text))
     if text.startswith("@"):
         if text not in _DESCRIPTORS:
             raise ScheduleError(f"unrecognized descriptor: {text}")
@@ -130,20 +130,20 @@ def parse_schedule(text: str) -> Schedule:
         found = f"found {len(parts)}: [{' '.join(parts)}]"
         raise ScheduleError(f"expected exactly {len(_FIELDS)} fields, {found}")
     minutes, hours, days, months, weekdays = (
-        frozenset(value for each in part.split(",") for value in _values(each, *field))
+        frozenset(value for each in part.split(",") for value in _parse_field_values(each, *field))
         for part, field in zip(parts, _FIELDS, strict=True)
     )
-    any_day = any(_is_any(each) for part in (parts[2], parts[4]) for each in part.split(","))
-    return Schedule(minutes, hours, days, months, weekdays, any_day)
+    any_day = any(_is_wildcard(each) for part in (parts[2], parts[4]) for each in part.split(","))
+    return CronSchedule(minutes, hours, days, months, weekdays, any_day)
 
 
-def _is_any(expression: str) -> bool:
+def _is_wildcard(expression: str) -> bool:
     """Tell whether a cron field's `expression` is a plain wildcard: `*` or `?`, but not `*/2`."""
     span, _, step = expression.partition("/")
     return span[:1] in ("*", "?") and int(step or 1) == 1
 
 
-def _seconds(text: str) -> int:
+def _parse_interval_s(text: str) -> int:
     """Return the interval of a schedule such as `@every 90s`: whole seconds, at least one."""
     duration = text.removeprefix("@every ")
     try:
@@ -154,7 +154,9 @@ def _seconds(text: str) -> int:
         ) from error
 
 
-def _values(expression: str, least: int, most: int, names: dict[str, int]) -> frozenset[int]:
+def _parse_field_values(
+    expression: str, least: int, most: int, names: dict[str, int]
+) -> frozenset[int]:
     span, slash, step = expression.partition("/")
     low, dash, high = span.partition("-")
     if "/" in step:
@@ -162,8 +164,8 @@ def _values(expression: str, least: int, most: int, names: dict[str, int]) -> fr
     if "-" in high:
         raise ScheduleError(f"too many hyphens: {expression}")
     numbers = [] if low in ("*", "?") else [low, high] if dash else [low]
-    ends = [_number(number, names) for number in numbers]
-    width = _number(step, _NO_NAMES) if slash else 1
+    ends = [_parse_number(number, names) for number in numbers]
+    width = _parse_number(step, _NO_NAMES) if slash else 1
     first, last = (ends[0], ends[-1]) if ends else (least, most)
     if slash and len(ends) == 1:
         last = most
@@ -180,7 +182,7 @@ def _values(expression: str, least: int, most: int, names: dict[str, int]) -> fr
     return frozenset(range(first, last + 1, width))
 
 
-def _number(text: str, names: dict[str, int]) -> int:
+def _parse_number(text: str, names: dict[str, int]) -> int:
     if text.lower() in names:
         return names[text.lower()]
     if _NUMBER.fullmatch(text):

@@ -13,8 +13,14 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.custom import formats, jsonpath, status
-from wherry.kinds.custom.schema_rules import Written, check_ahead, check_schema, everywhere, places
-from wherry.kinds.custom.validation import check_kind, same
+from wherry.kinds.custom.schema_rules import (
+    SubmittedSchema,
+    check_schema,
+    precheck_schema,
+    walk_all_nodes,
+    walk_structural_nodes,
+)
+from wherry.kinds.custom.validation import check_kind, json_equal
 from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
@@ -25,9 +31,9 @@ from wherry.kinds.rules.table import (
     TEXT,
     Check,
     Required,
-    Rules,
+    RuleTable,
     one_of,
-    under,
+    prefix_rows,
 )
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.webhook import check_client_config, check_review_versions
@@ -40,50 +46,50 @@ _ONLY_DEPRECATED: Final = "can only be set for deprecated versions"
 _COLUMN_TYPES: Final = ("boolean", "date", "integer", "number", "string")
 
 
-def _must(passes: Callable[[Any], Any], detail: str) -> Check:
+def _predicate_check(passes: Callable[[Any], Any], detail: str) -> Check:
     return lambda path, value: [] if passes(value) else [fields.invalid(path, value, detail)]
 
 
-def _among(*allowed: str) -> Check:
-    return _must(allowed.__contains__, f"must be one of {','.join(allowed)}")
+def _one_of_check(*allowed: str) -> Check:
+    return _predicate_check(allowed.__contains__, f"must be one of {','.join(allowed)}")
 
 
-def _joined(rule: names.NameRule) -> Check:
+def _name_rule_check(rule: names.NameRule) -> Check:
     """Turn a name rule into a check that joins all its messages into one cause."""
     return lambda path, text: (
         [fields.invalid(path, text, ",".join(reasons))] if (reasons := rule(text)) else []
     )
 
 
-def _below(*roots: str) -> Check:
+def _path_prefix_check(*roots: str) -> Check:
     where = f"either {' or '.join(roots)}" if len(roots) > 1 else roots[0]
     starts = tuple(f"{root}." for root in roots)
-    is_below = _must(
+    is_below = _predicate_check(
         lambda text: text.startswith(starts) and text.count(".") <= _MAX_STEPS,
         f"should be a json path under {where}",
     )
     return lambda path, text: _SIMPLE_PATH(path, text) or is_below(path, text)
 
 
-def _name(obj: Object) -> list[Cause]:
+def _check_crd_name(obj: Object) -> list[Cause]:
     wanted = f"{obj['spec']['names'].get('plural', '')}.{obj['spec'].get('group', '')}"
-    check = _must(("", wanted).__contains__, 'must be spec.names.plural+"."+spec.group')
+    check = _predicate_check(("", wanted).__contains__, 'must be spec.names.plural+"."+spec.group')
     return check("metadata.name", obj["metadata"].get("name", ""))
 
 
-def _group(path: str, group: str) -> list[Cause]:
-    has_dot = _must(lambda text: "." in text, "should be a domain with at least one dot")
-    return _joined(names.dns1123_subdomain)(path, group) or has_dot(path, group)
+def _check_group(path: str, group: str) -> list[Cause]:
+    has_dot = _predicate_check(lambda text: "." in text, "should be a domain with at least one dot")
+    return _name_rule_check(names.dns1123_subdomain_errors)(path, group) or has_dot(path, group)
 
 
-def _list_kind(path: str, named: Object) -> list[Cause]:
+def _check_list_kind(path: str, named: Object) -> list[Cause]:
     if named.get("kind") and named["kind"] == named.get("listKind"):
         detail = "kind and listKind may not be the same"
         return [fields.invalid(f"{path}.listKind", named["kind"], detail)]
     return []
 
 
-def _versions(path: str, versions: list[Object]) -> list[Cause]:
+def _check_versions(path: str, versions: list[Object]) -> list[Cause]:
     named, wrong = [each.get("name", "") for each in versions], []
     if len(set(named)) < len(named):
         wrong.append(fields.invalid(path, named, "must contain unique version names"))
@@ -95,16 +101,18 @@ def _versions(path: str, versions: list[Object]) -> list[Cause]:
     return wrong
 
 
-def _version(path: str, version: Object) -> list[Cause]:
+def _check_version(path: str, version: Object) -> list[Cause]:
     has_schema = "openAPIV3Schema" in version.get("schema", ())
     wrong = [] if has_schema else [fields.required(f"{path}.schema.openAPIV3Schema")]
     if (text := version.get("deprecationWarning")) is not None:
-        faults = _warning_faults(text) if version.get("deprecated") else [_ONLY_DEPRECATED]
+        faults = (
+            _deprecation_warning_errors(text) if version.get("deprecated") else [_ONLY_DEPRECATED]
+        )
         wrong += [fields.invalid(f"{path}.deprecationWarning", text, each) for each in faults]
     return wrong
 
 
-def _warning_faults(text: str) -> Iterator[str]:
+def _deprecation_warning_errors(text: str) -> Iterator[str]:
     if len(text) > 256:
         yield "must be <= 256 characters long"
     if not text:
@@ -115,7 +123,7 @@ def _warning_faults(text: str) -> Iterator[str]:
         yield f"must only contain printable UTF-8 characters; {where}"
 
 
-def _conversion(path: str, conversion: Object) -> list[Cause]:
+def _check_conversion(path: str, conversion: Object) -> list[Cause]:
     webhook, at = conversion.get("webhook", {}), f"{path}.webhookClientConfig"
     if conversion.get("strategy") != "Webhook":
         given = {at: "clientConfig" in webhook, f"{path}.{_REVIEWED}": webhook.get(_REVIEWED)}
@@ -128,7 +136,7 @@ def _conversion(path: str, conversion: Object) -> list[Cause]:
     return wrong + _REVIEWS(path, webhook)
 
 
-def _unpruned(path: str, spec: Object) -> list[Cause]:
+def _check_preserve_unknown_fields(path: str, spec: Object) -> list[Cause]:
     """Refuse `preserveUnknownFields: true`, and the settings that conflict with it."""
     at = f"{path}.preserveUnknownFields"
     if not (preserves := spec.get("preserveUnknownFields")):
@@ -136,7 +144,7 @@ def _unpruned(path: str, spec: Object) -> list[Cause]:
     detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
     wrong = [fields.invalid(at, preserves, detail)]
     schemas = map(_schema_of, spec.get("versions", ()))
-    if any("default" in each for schema in schemas for _, each in everywhere("", schema)):
+    if any("default" in each for schema in schemas for _, each in walk_all_nodes("", schema)):
         detail = "must be false in order to use defaults in the schema"
         wrong.append(fields.invalid(at, preserves, detail))
     if (strategy := spec["conversion"].get("strategy", "")) != "None":
@@ -145,7 +153,7 @@ def _unpruned(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-def _stored_versions(_: str, obj: Object) -> list[Cause]:
+def _check_stored_versions(_: str, obj: Object) -> list[Cause]:
     path, stored = "status.storedVersions", obj["status"].get("storedVersions")
     if not stored:
         return [fields.invalid(path, None, "must have at least one stored version")]
@@ -167,9 +175,9 @@ def _stored_versions(_: str, obj: Object) -> list[Cause]:
     ]
 
 
-def _approval(_: str, obj: Object) -> list[Cause]:
+def _check_api_approval(_: str, obj: Object) -> list[Cause]:
     path = f"metadata.annotations[{status.APPROVAL}]"
-    match status.approval(obj):
+    match status.api_approval_condition(obj):
         case (_, "MissingAnnotation", message):
             return [fields.required(path, message)]
         case (_, "InvalidAnnotation", message):
@@ -178,32 +186,36 @@ def _approval(_: str, obj: Object) -> list[Cause]:
             return []
 
 
-_LABEL: Final = _joined(names.dns1035_label)
-_REVIEWS: Final = Rules((_REVIEWED, REQUIRED, check_review_versions))
-_NAMES: Final = Rules(
+_LABEL: Final = _name_rule_check(names.dns1035_label_errors)
+_REVIEWS: Final = RuleTable((_REVIEWED, REQUIRED, check_review_versions))
+_NAMES: Final = RuleTable(
     ("plural?", _LABEL),
     ("singular?", _LABEL),
     ("kind?", check_kind),
     ("listKind?", check_kind),
     ("shortNames[]", _LABEL),
-    ("", _list_kind),
+    ("", _check_list_kind),
     ("categories[]", _LABEL),
 )
-_SIMPLE_PATH: Final = _must(
+_SIMPLE_PATH: Final = _predicate_check(
     lambda text: text[0] == ".", "must be a simple json path starting with ."
 )
-_FORMAT: Final = _among(
+_FORMAT: Final = _one_of_check(
     "byte", "date", "date-time", "double", "float", "int32", "int64", "password"
 )
-_COLUMN_PATH: Final = Rules(("JSONPath", REQUIRED, _SIMPLE_PATH))
-_PARTS: Final = Rules(
-    ("subresources.scale.specReplicasPath", REQUIRED, _below(".spec")),
-    ("subresources.scale.statusReplicasPath", REQUIRED, _below(".status")),
-    ("subresources.scale.labelSelectorPath?", _below(".spec", ".status")),
-    *under(
+_COLUMN_PATH: Final = RuleTable(("JSONPath", REQUIRED, _SIMPLE_PATH))
+_PARTS: Final = RuleTable(
+    ("subresources.scale.specReplicasPath", REQUIRED, _path_prefix_check(".spec")),
+    ("subresources.scale.statusReplicasPath", REQUIRED, _path_prefix_check(".status")),
+    ("subresources.scale.labelSelectorPath?", _path_prefix_check(".spec", ".status")),
+    *prefix_rows(
         "additionalPrinterColumns[]",
         ("name", REQUIRED),
-        ("type", Required(f"must be one of {','.join(_COLUMN_TYPES)}"), _among(*_COLUMN_TYPES)),
+        (
+            "type",
+            Required(f"must be one of {','.join(_COLUMN_TYPES)}"),
+            _one_of_check(*_COLUMN_TYPES),
+        ),
         ("format?", _FORMAT),
         ("", lambda path, column: _COLUMN_PATH(path, {"JSONPath": column.get("jsonPath", "")})),
     ),
@@ -214,7 +226,7 @@ def _schema_of(version: Object) -> Object:
     return value_at(version, "schema.openAPIV3Schema") or {}
 
 
-def _parts(spec: Object, name: str) -> list[tuple[str, Object]]:
+def _versions_with_field(spec: Object, name: str) -> list[tuple[str, Object]]:
     """Return the versions that set the field `name`, each with the path for its errors.
 
     The path is `spec` if all versions have the same value.
@@ -228,38 +240,42 @@ def _parts(spec: Object, name: str) -> list[tuple[str, Object]]:
     ]
 
 
-def _checked_part(version: Object) -> tuple[Object, bool]:
+def _schema_and_status_flag(version: Object) -> tuple[Object, bool]:
     return _schema_of(version), "status" in version.get("subresources", ())
 
 
-def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[Written]:
+def _schemas_to_validate(spec: Object, checked: Sequence[Object]) -> Iterator[SubmittedSchema]:
     """Yield the schemas in a CRD's `spec` that need validation.
 
     A schema is skipped if one of the `checked` versions, which are already stored, has the same.
     """
-    for path, version in _parts(spec, "schema"):
-        schema, has_status = part = _checked_part(version)
-        is_new = not any(same(part, _checked_part(each)) for each in checked)
+    for path, version in _versions_with_field(spec, "schema"):
+        schema, has_status = part = _schema_and_status_flag(version)
+        is_new = not any(json_equal(part, _schema_and_status_flag(each)) for each in checked)
         if is_new and "openAPIV3Schema" in version["schema"]:
             at = "spec.validation" if path == "spec" else f"{path}.schema"
-            yield Written(f"{at}.openAPIV3Schema", schema, has_status, orjson.dumps(checked))
+            yield SubmittedSchema(
+                f"{at}.openAPIV3Schema", schema, has_status, orjson.dumps(checked)
+            )
 
 
-def _version_causes(spec: Object, checked: Sequence[Object]) -> list[Cause]:
+def _check_version_details(spec: Object, checked: Sequence[Object]) -> list[Cause]:
     """Check a CRD's schemas, subresources, printer columns and `selectableFields`.
 
     A schema is skipped if one of the `checked` versions, which are already stored, has the same.
     """
-    wrong = [cause for written in _schemas(spec, checked) for cause in check_schema(written)]
+    wrong = [
+        cause for written in _schemas_to_validate(spec, checked) for cause in check_schema(written)
+    ]
     for name in ("subresources", "additionalPrinterColumns"):
-        for path, version in _parts(spec, name):
+        for path, version in _versions_with_field(spec, name):
             wrong += _PARTS(path, {name: version[name]})
-    for path, version in _parts(spec, "selectableFields"):
-        wrong += _selectable(f"{path}.selectableFields", version)
+    for path, version in _versions_with_field(spec, "selectableFields"):
+        wrong += _check_selectable_fields(f"{path}.selectableFields", version)
     return list(dict.fromkeys(wrong))
 
 
-def _selectable(path: str, version: Object) -> Iterator[Cause]:
+def _check_selectable_fields(path: str, version: Object) -> Iterator[Cause]:
     if "schema" not in version:
         yield fields.invalid(path, "", "may only be set when validations.schema is included")
         return
@@ -270,7 +286,7 @@ def _selectable(path: str, version: Object) -> Iterator[Cause]:
             yield fields.required(at)
             continue
         try:
-            _, schema = jsonpath.follow(_schema_of(version), text, brackets=False)
+            _, schema = jsonpath.find_in_schema(_schema_of(version), text, brackets=False)
         except ValueError as error:
             yield fields.invalid(at, text, f"is an invalid path: {error}")
             continue
@@ -286,10 +302,12 @@ def _selectable(path: str, version: Object) -> Iterator[Cause]:
         yield fields.too_many(path, len(seen), _MAX_SELECTABLE)
 
 
-def _ignored(version: Object) -> Iterator[str]:
+def _ignored_setting_warnings(version: Object) -> Iterator[str]:
     """Yield warnings about a CRD version's formats and printer columns that have no effect."""
-    for _, schema in places("", _schema_of(version)):
-        if (name := schema.get("format")) and not formats.is_known(schema.get("type", ""), name):
+    for _, schema in walk_structural_nodes("", _schema_of(version)):
+        if (name := schema.get("format")) and not formats.is_known_format(
+            schema.get("type", ""), name
+        ):
             yield f'unrecognized format "{name}"'
     for column in version.get("additionalPrinterColumns", ()):
         try:
@@ -334,20 +352,20 @@ class CustomResourceDefinitionStrategy(Strategy):
         }
     )
     fixed = ("spec.group", "spec.names.plural")
-    rules = Rules(
-        ("spec.group", REQUIRED, _group),
+    rules = RuleTable(
+        ("spec.group", REQUIRED, _check_group),
         ("spec.scope", REQUIRED, one_of("Cluster", "Namespaced")),
         ("spec.versions[].name", TEXT, _LABEL),
-        ("spec.versions[]", _version),
-        ("spec.versions", LIST, _versions),
+        ("spec.versions[]", _check_version),
+        ("spec.versions", LIST, _check_versions),
         *((f"spec.names.{name}", REQUIRED) for name in ("plural", "singular", "kind", "listKind")),
         ("spec.names", _NAMES),
         ("spec.conversion.strategy", REQUIRED, one_of("None", "Webhook")),
-        ("spec.conversion", _conversion),
-        ("spec", _unpruned),
-        ("", _stored_versions, _approval),
+        ("spec.conversion", _check_conversion),
+        ("spec", _check_preserve_unknown_fields),
+        ("", _check_stored_versions, _check_api_approval),
     )
-    status_rules = Rules(("status.acceptedNames", _NAMES))
+    status_rules = RuleTable(("status.acceptedNames", _NAMES))
 
     def default(self, obj: Object) -> None:
         """Apply the defaults, and add the storage version to `status.storedVersions`."""
@@ -362,17 +380,17 @@ class CustomResourceDefinitionStrategy(Strategy):
         if not new["status"].get("storedVersions"):
             self.default(new)
 
-    def work_ahead(self, new: Object, old: Object | None) -> Iterator[None]:
+    def prevalidation_steps(self, new: Object, old: Object | None) -> Iterator[None]:
         """Check a CRD's changed schemas in short steps, and cache the errors for validation."""
         if new is old:  # only the status changes
             return
         checked = old["spec"].get("versions", []) if old else []
-        for written in _schemas(new["spec"], checked):
-            yield from check_ahead(written)
+        for written in _schemas_to_validate(new["spec"], checked):
+            yield from precheck_schema(written)
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check that a CRD is named `<plural>.<group>`, and check each of its versions."""
-        return _name(obj) + _version_causes(obj["spec"], ())
+        return _check_crd_name(obj) + _check_version_details(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check the schemas that changed; `scope` and `names.kind` are immutable once established."""
@@ -384,21 +402,25 @@ class CustomResourceDefinitionStrategy(Strategy):
                 if value_at(new, path) != value_at(old, path)
             ]
             conversion = new["spec"]["conversion"]
-            is_broken = status.has_bad_bundle(new) and not status.has_bad_bundle(old)
+            is_broken = status.has_invalid_ca_bundle(new) and not status.has_invalid_ca_bundle(old)
             if is_broken and conversion.get("strategy") == "Webhook":
                 at = "spec.conversion.webhookClientConfig.caBundle"
                 detail = "unable to load root certificates: unable to parse bytes as PEM block"
                 bundle = conversion["webhook"]["clientConfig"]["caBundle"]
                 wrong.append(fields.invalid(at, bundle, detail))
         checked = old["spec"].get("versions", [])
-        if same(new["spec"].get("versions", []), checked):
+        if json_equal(new["spec"].get("versions", []), checked):
             return wrong
-        return wrong + _version_causes(new["spec"], checked)
+        return wrong + _check_version_details(new["spec"], checked)
 
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of unknown `format` values and of printer columns whose `jsonPath` is unusable."""
         versions = obj.get("spec", {}).get("versions", ())
-        return list(dict.fromkeys(text for version in versions for text in _ignored(version)))
+        return list(
+            dict.fromkeys(
+                text for version in versions for text in _ignored_setting_warnings(version)
+            )
+        )
 
 
 ROWS = (

@@ -25,11 +25,11 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Check,
-    Few,
+    MaxItems,
     Row,
-    Rules,
+    RuleTable,
+    max_length,
     one_of,
-    short,
 )
 
 _MAX_ENTRIES = 32
@@ -48,7 +48,7 @@ _REFERENCE = (
 )
 
 
-def _one_device(request: Object) -> None:
+def _default_device_count(request: Object) -> None:
     if request["allocationMode"] == "ExactCount" and not request.get("count"):
         request["count"] = 1
 
@@ -56,7 +56,7 @@ def _one_device(request: Object) -> None:
 _REQUEST = Defaults(
     empty={"allocationMode": "ExactCount"},
     within={"tolerations": Defaults(empty={"operator": "Equal"})},
-    then=_one_device,
+    then=_default_device_count,
 )
 CLAIM: Final = Defaults(
     within={
@@ -68,7 +68,7 @@ CLAIM: Final = Defaults(
 """The defaults of a ResourceClaim's spec."""
 
 
-def _expression(path: str, text: str) -> list[Cause]:
+def _check_selector_expression(path: str, text: str) -> list[Cause]:
     if len(text.encode()) > _MAX_BYTES:
         return [fields.too_long(path, _MAX_BYTES)]
     try:
@@ -80,10 +80,12 @@ def _expression(path: str, text: str) -> list[Cause]:
 
 def check_pool_name(path: str, name: str) -> list[Cause]:
     """Check the name of a device pool: DNS subdomains separated by slashes."""
-    return short(253)(path, name) + [c for part in name.split("/") for c in SUBDOMAIN(path, part)]
+    return max_length(253)(path, name) + [
+        c for part in name.split("/") for c in SUBDOMAIN(path, part)
+    ]
 
 
-def by_name(check: Check) -> Check:
+def named_values_check(check: Check) -> Check:
     """Return a check of a device's `attributes` or `capacity` map; `check` gets each value.
 
     The keys are checked as attribute names, which may omit the domain.
@@ -91,12 +93,12 @@ def by_name(check: Check) -> Check:
     return lambda path, values: [
         cause
         for name, value in values.items()
-        for cause in _attribute(f"{path}[{name}]", name, full=False)
+        for cause in _check_attribute_name(f"{path}[{name}]", name, full=False)
         + check(f"{path}[{name}]", value)
     ]
 
 
-def check_raw(path: str, value: Any) -> list[Cause]:
+def check_opaque_parameters(path: str, value: Any) -> list[Cause]:
     """Check a driver's opaque parameters: a JSON object that is not too large."""
     if len(orjson.dumps(value)) > _MAX_BYTES:
         return [fields.too_long(path, _MAX_BYTES)]
@@ -105,7 +107,7 @@ def check_raw(path: str, value: Any) -> list[Cause]:
     return [fields.invalid(path, "<value omitted>", "must be a valid JSON object")]
 
 
-def check_binding(path: str, device: Object) -> list[Cause]:
+def check_binding_conditions(path: str, device: Object) -> list[Cause]:
     """Check `bindingConditions` and `bindingFailureConditions`: both or neither, and no overlap."""
     good, bad = (device.get(field, []) for field in _BINDING)
     wrong = _BINDING_CONDITIONS(path, device)
@@ -123,22 +125,22 @@ def check_binding(path: str, device: Object) -> list[Cause]:
 
 
 _BINDING = ("bindingConditions", "bindingFailureConditions")
-_BINDING_CONDITIONS = Rules(
-    *((field, Few(4), Rules(("[]", QUALIFIED, UNIQUE))) for field in _BINDING)
+_BINDING_CONDITIONS = RuleTable(
+    *((field, MaxItems(4), RuleTable(("[]", QUALIFIED, UNIQUE))) for field in _BINDING)
 )
 SELECTORS: Final[tuple[Row, ...]] = (
-    ("selectors", Few(_MAX_ENTRIES)),
+    ("selectors", MaxItems(_MAX_ENTRIES)),
     ("selectors[].cel", PRESENT),
-    ("selectors[].cel.expression", TEXT, _expression),
+    ("selectors[].cel.expression", TEXT, _check_selector_expression),
 )
-CONFIGURATION: Final = Rules(
+CONFIGURATION: Final = RuleTable(
     ("opaque", PRESENT),
     ("opaque.driver", REQUIRED, check_driver_name),
-    ("opaque.parameters", PRESENT, check_raw),
+    ("opaque.parameters", PRESENT, check_opaque_parameters),
 )
 
 
-def _count(path: str, request: Object) -> list[Cause]:
+def _check_device_count(path: str, request: Object) -> list[Cause]:
     mode, count, at = request["allocationMode"], request.get("count", 0), f"{path}.count"
     if mode not in ("All", "ExactCount"):
         return [fields.unsupported(f"{path}.allocationMode", mode, ("All", "ExactCount"))]
@@ -149,7 +151,7 @@ def _count(path: str, request: Object) -> list[Cause]:
     return []
 
 
-def _unique(path: str, items: list[Object]) -> list[Cause]:
+def _check_unique_names(path: str, items: list[Object]) -> list[Cause]:
     taken = [item.get("name", "") for item in items]
     return [
         fields.duplicate(f"{path}[{index}]", name)
@@ -158,32 +160,32 @@ def _unique(path: str, items: list[Object]) -> list[Cause]:
     ]
 
 
-def _tolerated(path: str, toleration: Object) -> list[Cause]:
+def _check_toleration(path: str, toleration: Object) -> list[Cause]:
     operator, value, at = toleration["operator"], toleration.get("value", ""), f"{path}.value"
     if operator == "Exists" and value:
         return [fields.invalid(at, value, "must be empty for operator `Exists`")]
-    return names.check(at, value, names.label_value) if operator == "Equal" else []
+    return names.check(at, value, names.label_value_errors) if operator == "Equal" else []
 
 
-_ASKED = Rules(
+_ASKED = RuleTable(
     ("deviceClassName", REQUIRED, SUBDOMAIN),
     *SELECTORS,
-    ("", _count),
-    ("tolerations", Few(16)),
+    ("", _check_device_count),
+    ("tolerations", MaxItems(16)),
     ("tolerations[].key?", QUALIFIED),
     ("tolerations[].operator", one_of("Equal", "Exists")),
     ("tolerations[].effect?", one_of("NoExecute", "NoSchedule", "None")),
-    ("tolerations[]", _tolerated),
+    ("tolerations[]", _check_toleration),
 )
-_SOME = Rules(
-    ("firstAvailable", Few(8)),
+_SOME = RuleTable(
+    ("firstAvailable", MaxItems(8)),
     ("firstAvailable[].name", TEXT, LABEL),
     ("firstAvailable[]", _ASKED),
-    ("firstAvailable", _unique),
+    ("firstAvailable", _check_unique_names),
 )
 
 
-def _one_request(path: str, request: Object) -> list[Cause]:
+def _check_request_form(path: str, request: Object) -> list[Cause]:
     exactly, some = request.get("exactly"), request.get("firstAvailable")
     if exactly is not None and some:
         return [fields.invalid(path, None, f"{_ONE_OF}, but multiple fields are set")]
@@ -192,11 +194,11 @@ def _one_request(path: str, request: Object) -> list[Cause]:
     return _SOME(path, request) if some else [fields.required(path, _ONE_OF)]
 
 
-_REQUESTS = Rules(
-    ("requests", Few(_MAX_ENTRIES)),
+_REQUESTS = RuleTable(
+    ("requests", MaxItems(_MAX_ENTRIES)),
     ("requests[].name", TEXT, LABEL),
-    ("requests[]", _one_request),
-    ("requests", _unique),
+    ("requests[]", _check_request_form),
+    ("requests", _check_unique_names),
 )
 
 
@@ -205,7 +207,7 @@ def validate_claim(path: str, spec: Object) -> list[Cause]:
     devices, at = spec.get("devices", {}), f"{path}.devices"
     known = request_names(spec)
     wrong = _REQUESTS(at, devices)
-    for field, check in (("constraints", _constraint), ("config", CONFIGURATION)):
+    for field, check in (("constraints", _check_constraint), ("config", CONFIGURATION)):
         found = devices.get(field, [])
         if len(found) > _MAX_ENTRIES:
             wrong.append(fields.too_many(f"{at}.{field}", len(found), _MAX_ENTRIES))
@@ -216,10 +218,10 @@ def validate_claim(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-def _constraint(path: str, each: Object) -> list[Cause]:
+def _check_constraint(path: str, each: Object) -> list[Cause]:
     for field in ("matchAttribute", "distinctAttribute"):
         if field in each:
-            return _attribute(f"{path}.{field}", each[field])
+            return _check_attribute_name(f"{path}.{field}", each[field])
     detail = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
     return [fields.required(path, detail)]
 
@@ -262,7 +264,7 @@ def check_references(
     ]
 
 
-def _attribute(path: str, text: str, *, full: bool = True) -> list[Cause]:
+def _check_attribute_name(path: str, text: str, *, full: bool = True) -> list[Cause]:
     """Check a device attribute's name, `domain/identifier`; only `full` requires the domain."""
     if not text:
         return [fields.required(path, "name required")]

@@ -13,9 +13,9 @@ from wherry.api.errors import Cause
 from wherry.api.objects.resource_claim import MAX_CONSUMERS, MAX_DEVICES, Allocation
 from wherry.kinds.device_claim import (
     CONFIGURATION,
-    check_binding,
+    check_binding_conditions,
+    check_opaque_parameters,
     check_pool_name,
-    check_raw,
     check_reference,
     check_references,
     request_names,
@@ -25,7 +25,16 @@ from wherry.kinds.pod.volume_source import check_driver_name
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.formats import parse_cidr, parse_ip
-from wherry.kinds.rules.table import LABEL, REQUIRED, TEXT, UNIQUE, Few, Rules, one_of, short
+from wherry.kinds.rules.table import (
+    LABEL,
+    REQUIRED,
+    TEXT,
+    UNIQUE,
+    MaxItems,
+    RuleTable,
+    max_length,
+    one_of,
+)
 
 _UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _UID_LENGTHS: Final = (32, 36, 38, 45)
@@ -37,13 +46,13 @@ _UID_TEXT: Final = (
 _IDENTITY: Final = ("driver", "pool", "device", "shareID")
 
 
-def _uid(path: str, text: str) -> list[Cause]:
+def _check_uid(path: str, text: str) -> list[Cause]:
     if (size := len(text.encode())) not in _UID_LENGTHS:
         return [fields.invalid(path, text, f"error validating uid: invalid UUID length: {size}")]
     return [] if _UID.fullmatch(text) else [fields.invalid(path, text, _UID_TEXT)]
 
 
-def _interface_address(path: str, text: str) -> list[Cause]:
+def _check_interface_address(path: str, text: str) -> list[Cause]:
     network = parse_cidr(text)
     if network is None:
         detail = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)"
@@ -56,48 +65,54 @@ def _interface_address(path: str, text: str) -> list[Cause]:
     )
 
 
-_DEVICE: Final = Rules(
+_DEVICE: Final = RuleTable(
     ("driver", REQUIRED, check_driver_name),
     ("pool", REQUIRED, check_pool_name),
     ("device", TEXT, LABEL),
-    ("shareID", _uid),
+    ("shareID", _check_uid),
 )
-_STATUS: Final = Rules(
-    ("reservedFor", Few(MAX_CONSUMERS)),
+_STATUS: Final = RuleTable(
+    ("reservedFor", MaxItems(MAX_CONSUMERS)),
     ("reservedFor[].resource", REQUIRED),
     ("reservedFor[].name", REQUIRED),
     ("reservedFor[].uid", REQUIRED, UNIQUE),
     ("devices[]", _DEVICE),
-    ("devices[].conditions", Few(8), validate_conditions),
-    ("devices[].data", check_raw),
-    ("devices[].networkData.interfaceName", short(256)),
-    ("devices[].networkData.hardwareAddress", short(128)),
-    ("devices[].networkData.ips", Few(16), Rules(("[]", _interface_address, UNIQUE))),
+    ("devices[].conditions", MaxItems(8), validate_conditions),
+    ("devices[].data", check_opaque_parameters),
+    ("devices[].networkData.interfaceName", max_length(256)),
+    ("devices[].networkData.hardwareAddress", max_length(128)),
+    (
+        "devices[].networkData.ips",
+        MaxItems(16),
+        RuleTable(("[]", _check_interface_address, UNIQUE)),
+    ),
 )
-_ALLOCATION: Final = Rules(
-    ("devices.results", Few(MAX_DEVICES)),
-    ("devices.results[]", _DEVICE, check_binding),
-    ("devices.config", Few(64)),
+_ALLOCATION: Final = RuleTable(
+    ("devices.results", MaxItems(MAX_DEVICES)),
+    ("devices.results[]", _DEVICE, check_binding_conditions),
+    ("devices.config", MaxItems(64)),
     ("devices.config[].source", REQUIRED, one_of("FromClaim", "FromClass")),
     ("devices.config[]", CONFIGURATION),
     ("nodeSelector", validate_node_selector),
 )
 
 
-def results_of(claim: Object) -> list[Object]:
+def allocation_results(claim: Object) -> list[Object]:
     """Return a ResourceClaim's `status.allocation.devices.results`; [] if it is not allocated."""
     return list(claim.get("status", {}).get("allocation", {}).get("devices", {}).get("results", ()))
 
 
-def _share(device: Object) -> tuple[str, ...]:
+def _device_share_key(device: Object) -> tuple[str, ...]:
     return tuple(device.get(key, "") for key in _IDENTITY)
 
 
-def _reported(claim: Object) -> list[Cause]:
+def _check_reported_devices(claim: Object) -> list[Cause]:
     """Check that a ResourceClaim's `status.devices` lists only allocated devices, each once."""
-    allocated, seen = set(map(_share, results_of(claim))), set[tuple[str, ...]]()
+    allocated, seen = set(map(_device_share_key, allocation_results(claim))), set[tuple[str, ...]]()
     wrong: list[Cause] = []
-    for index, share in enumerate(map(_share, claim.get("status", {}).get("devices", ()))):
+    for index, share in enumerate(
+        map(_device_share_key, claim.get("status", {}).get("devices", ()))
+    ):
         at, shown = f"status.devices[{index}]", dict(zip(_IDENTITY, share, strict=True))
         if share not in allocated:
             wrong.append(fields.invalid(at, shown, "must be an allocated device in the claim"))
@@ -109,13 +124,15 @@ def _reported(claim: Object) -> list[Cause]:
 
 def drop_deallocated(new: Object, old: Object) -> None:
     """Remove the entries of `status.devices` for devices that the claim has just lost."""
-    lost = set(map(_share, results_of(old))) - set(map(_share, results_of(new)))
+    lost = set(map(_device_share_key, allocation_results(old))) - set(
+        map(_device_share_key, allocation_results(new))
+    )
     status = new.get("status", {})
-    if kept := [each for each in status.pop("devices", ()) if _share(each) not in lost]:
+    if kept := [each for each in status.pop("devices", ()) if _device_share_key(each) not in lost]:
         status["devices"] = kept
 
 
-def _same(one: Object, other: Object) -> bool:
+def _allocations_equal(one: Object, other: Object) -> bool:
     """Tell whether two allocations of a ResourceClaim are equal, ignoring empty fields.
 
     Go clients add or drop empty lists and structs.
@@ -126,7 +143,7 @@ def _same(one: Object, other: Object) -> bool:
 def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     """Check a ResourceClaim's status update; `allocation` may be set or removed, not changed."""
     status, was = new.get("status", {}), old.get("status", {})
-    wrong = _STATUS("status", status) + _reported(new)
+    wrong = _STATUS("status", status) + _check_reported_devices(new)
     consumers = status.get("reservedFor", [])
     if consumers and "allocation" not in status:
         detail = "may not be specified when `allocated` is not set"
@@ -136,12 +153,14 @@ def validate_claim_status(new: Object, old: Object) -> list[Cause]:
         detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set"
         wrong.append(fields.forbidden("status.reservedFor", detail))
     allocation, at = status.get("allocation"), "status.allocation"
-    if allocation is None or ("allocation" in was and _same(allocation, was["allocation"])):
+    if allocation is None or (
+        "allocation" in was and _allocations_equal(allocation, was["allocation"])
+    ):
         return wrong
     if "allocation" in was:
         return [*wrong, fields.invalid(at, allocation, fields.IMMUTABLE)]
     known = request_names(new.get("spec", {}))
-    for index, each in enumerate(results_of(new)):
+    for index, each in enumerate(allocation_results(new)):
         where = f"{at}.devices.results[{index}].request"
         wrong += check_reference(where, each.get("request", ""), known)
     for index, each in enumerate(allocation.get("devices", {}).get("config", ())):

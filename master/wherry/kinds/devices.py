@@ -4,7 +4,7 @@ from typing import ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import UNSET, Obj, columns
+from wherry.kinds.columns import UNSET, Obj, build_columns
 from wherry.kinds.device_claim import (
     CLAIM,
     CONFIGURATION,
@@ -13,11 +13,11 @@ from wherry.kinds.device_claim import (
 )
 from wherry.kinds.device_claim_status import drop_deallocated, validate_claim_status
 from wherry.kinds.device_slice import validate_slice
-from wherry.kinds.pod.resources import is_extended
+from wherry.kinds.pod.resources import is_extended_resource
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import STRUCT, Few, Rules
+from wherry.kinds.rules.table import STRUCT, MaxItems, RuleTable
 from wherry.kinds.strategy import Strategy
 
 _CLAIM = Defaults(within={"spec": CLAIM})
@@ -59,23 +59,23 @@ class ResourceClaimTemplateStrategy(Strategy):
         return wrong + validate_claim("spec.spec", spec.get("spec", {}))
 
 
-def _extended(path: str, name: str) -> list[Cause]:
+def _check_extended_resource(path: str, name: str) -> list[Cause]:
     detail = "must be a valid extended resource name"
-    return [] if is_extended(name) else [fields.invalid(path, name, detail)]
+    return [] if is_extended_resource(name) else [fields.invalid(path, name, detail)]
 
 
 class DeviceClassStrategy(Strategy):
     """Validates a DeviceClass."""
 
     generation = True
-    rules = Rules(
+    rules = RuleTable(
         (
             "spec",
-            Rules(
+            RuleTable(
                 *SELECTORS,
-                ("config", Few(32)),
+                ("config", MaxItems(32)),
                 ("config[]", CONFIGURATION),
-                ("extendedResourceName", _extended),
+                ("extendedResourceName", _check_extended_resource),
             ),
         )
     )
@@ -91,23 +91,23 @@ class ResourceSliceStrategy(Strategy):
     """Validates a ResourceSlice, whose driver, node and pool are immutable."""
 
     generation = True
-    rules = Rules(("spec", STRUCT, validate_slice))
+    rules = RuleTable(("spec", STRUCT, validate_slice))
     fixed = ("spec.driver", "spec.nodeName", "spec.pool.name")
 
-    def date(self, new: Object, old: Object | None, now: str) -> None:
+    def set_timestamps(self, new: Object, old: Object | None, now: str) -> None:
         """Set `timeAdded` of new device taints; a stored taint without it stays as it is."""
-        stored = _taints(old or {})
-        for device, taint in _taints(new):
+        stored = _device_taints(old or {})
+        for device, taint in _device_taints(new):
             if "timeAdded" not in taint and (device, taint) not in stored:
                 taint["timeAdded"] = now
 
 
-def _taints(slice_: Object) -> list[tuple[str, Object]]:
+def _device_taints(slice_: Object) -> list[tuple[str, Object]]:
     devices = slice_.get("spec", {}).get("devices", ())
     return [(each.get("name", ""), taint) for each in devices for taint in each.get("taints", ())]
 
 
-def _state(obj: Obj, _: float) -> str:
+def _claim_state_cell(obj: Obj, _: float) -> str:
     status, deleted = obj.get("status", {}), bool(obj["metadata"].get("deletionTimestamp"))
     words = ["deleted"] if deleted else []
     if status.get("allocation"):
@@ -121,14 +121,14 @@ ROWS = (
     Resource(
         kinds.DEVICE_CLASS,
         DeviceClassStrategy(),
-        columns("Name", "Age"),
+        build_columns("Name", "Age"),
         returns_deleted=True,
         effect="selects and configures the devices of claims",
     ),
     Resource(
         kinds.RESOURCE_CLAIM,
         ResourceClaimStrategy(),
-        columns("Name", ("State", _state), "Age"),
+        build_columns("Name", ("State", _claim_state_cell), "Age"),
         subresources=(STATUS,),
         returns_deleted=True,
         effect="allocated by the scheduler, prepared by the agent",
@@ -136,14 +136,14 @@ ROWS = (
     Resource(
         kinds.RESOURCE_CLAIM_TEMPLATE,
         ResourceClaimTemplateStrategy(),
-        columns("Name", "Age"),
+        build_columns("Name", "Age"),
         returns_deleted=True,
         effect="gives each pod a ResourceClaim",
     ),
     Resource(
         kinds.RESOURCE_SLICE,
         ResourceSliceStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Node", "spec.nodeName", UNSET),
             ("Driver", "spec.driver", ""),

@@ -5,19 +5,19 @@ from typing import Any
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, UNSET, Obj, columns, shortened
+from wherry.kinds.columns import NONE, UNSET, Obj, build_columns, join_truncated
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import (
     PROTOCOLS,
     check_endpoint_ip,
+    check_immutable,
     check_ip,
     check_port,
     parse_ip,
-    unchanged,
 )
-from wherry.kinds.rules.ratchet import ratcheted
+from wherry.kinds.rules.ratchet import drop_ratcheted_errors
 from wherry.kinds.rules.table import (
     LABEL,
     NUMBER,
@@ -27,10 +27,10 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Check,
-    Few,
+    MaxItems,
     Required,
-    Rules,
-    name,
+    RuleTable,
+    name_rule_test,
     one_of,
 )
 from wherry.kinds.strategy import Strategy
@@ -38,7 +38,7 @@ from wherry.kinds.strategy import Strategy
 _PROTOCOL = one_of(*PROTOCOLS)
 
 
-def _ip(path: str, text: str) -> list[Cause]:
+def _check_address_ip(path: str, text: str) -> list[Cause]:
     """Check an address of Endpoints. As in Kubernetes, an unparsable one gets two errors."""
     wrong = check_endpoint_ip(path, text)
     if wrong and parse_ip(text) is None:
@@ -46,23 +46,23 @@ def _ip(path: str, text: str) -> list[Cause]:
     return wrong
 
 
-_ADDRESS = Rules(("ip", TEXT, _ip), ("hostname?", LABEL), ("nodeName", SUBDOMAIN))
+_ADDRESS = RuleTable(("ip", TEXT, _check_address_ip), ("hostname?", LABEL), ("nodeName", SUBDOMAIN))
 _REST_OF_PORT = (
     ("port", NUMBER, check_port),
     ("protocol", REQUIRED, _PROTOCOL),
     ("appProtocol", QUALIFIED),
 )
-_ONLY_PORT = Rules(("name?", LABEL), *_REST_OF_PORT)
-_NAMED_PORT = Rules(("name", REQUIRED, LABEL), *_REST_OF_PORT)
+_ONLY_PORT = RuleTable(("name?", LABEL), *_REST_OF_PORT)
+_NAMED_PORT = RuleTable(("name", REQUIRED, LABEL), *_REST_OF_PORT)
 
 
-def _some_addresses(path: str, subset: Object) -> list[Cause]:
+def _require_addresses(path: str, subset: Object) -> list[Cause]:
     if subset.get("addresses") or subset.get("notReadyAddresses"):
         return []
     return [fields.required(path, "must specify `addresses` or `notReadyAddresses`")]
 
 
-def _ports(path: str, ports: list[Object]) -> list[Cause]:
+def _check_ports(path: str, ports: list[Object]) -> list[Cause]:
     check = _NAMED_PORT if len(ports) > 1 else _ONLY_PORT
     return [c for index, port in enumerate(ports) for c in check(f"{path}[{index}]", port)]
 
@@ -74,31 +74,31 @@ class EndpointsStrategy(Strategy):
     defaults = Defaults(
         within={"subsets": Defaults(within={"ports": Defaults(empty={"protocol": "TCP"})})}
     )
-    rules = Rules(
-        ("subsets[]", _some_addresses),
+    rules = RuleTable(
+        ("subsets[]", _require_addresses),
         ("subsets[].addresses[]", _ADDRESS),
         ("subsets[].notReadyAddresses[]", _ADDRESS),
-        ("subsets[].ports", _ports),
+        ("subsets[].ports", _check_ports),
     )
 
 
-def _full_name(path: str, name: str) -> list[Cause]:
+def _check_fqdn(path: str, name: str) -> list[Cause]:
     """Check a fully qualified domain name, which may end in a dot."""
     name = name.removesuffix(".")
     if not name:
         return [fields.required(path)]
-    if reasons := names.dns1123_subdomain(name):
+    if reasons := names.dns1123_subdomain_errors(name):
         return [fields.invalid(path, name, ",".join(reasons))]
     if "." not in name:
         detail = "should be a domain with at least two segments separated by dots"
         return [fields.invalid(path, name, detail)]
     for label in name.split("."):
-        if reasons := names.dns1123_label(label):
+        if reasons := names.dns1123_label_errors(label):
             return [fields.invalid(path, label, ",".join(reasons))]
     return []
 
 
-def _of_family(family: str) -> Check:
+def _ip_family_check(family: str) -> Check:
     def check(path: str, address: str) -> list[Cause]:
         wrong = check_endpoint_ip(path, address)
         if (":" in address) != (family == "IPv6") and not check_ip(path, address):
@@ -109,27 +109,31 @@ def _of_family(family: str) -> Check:
     return check
 
 
-def _endpoint(address: Check) -> Rules:
-    return Rules(
-        ("[].addresses", Required("must contain at least 1 address"), Few(100)),
+def _endpoint_rules(address: Check) -> RuleTable:
+    return RuleTable(
+        ("[].addresses", Required("must contain at least 1 address"), MaxItems(100)),
         ("[].addresses[]", address),
         ("[].nodeName", SUBDOMAIN),
         ("[].hostname", LABEL),
-        ("[].hints.forZones", Few(8), Rules(("[].name", TEXT, UNIQUE, name(names.label_value)))),
-        ("[].hints.forNodes", Few(8), Rules(("[].name", TEXT, UNIQUE, SUBDOMAIN))),
+        (
+            "[].hints.forZones",
+            MaxItems(8),
+            RuleTable(("[].name", TEXT, UNIQUE, name_rule_test(names.label_value_errors))),
+        ),
+        ("[].hints.forNodes", MaxItems(8), RuleTable(("[].name", TEXT, UNIQUE, SUBDOMAIN))),
     )
 
 
 _ENDPOINTS = {
-    "FQDN": _endpoint(_full_name),
-    "IPv4": _endpoint(_of_family("IPv4")),
-    "IPv6": _endpoint(_of_family("IPv6")),
+    "FQDN": _endpoint_rules(_check_fqdn),
+    "IPv4": _endpoint_rules(_ip_family_check("IPv4")),
+    "IPv6": _endpoint_rules(_ip_family_check("IPv6")),
 }
-_UNKNOWN = _endpoint(lambda path, address: [])  # noqa: ARG005
-_MAX_ENDPOINTS = Rules(("endpoints", Few(1000)))
+_UNKNOWN = _endpoint_rules(lambda path, address: [])  # noqa: ARG005
+_MAX_ENDPOINTS = RuleTable(("endpoints", MaxItems(1000)))
 
 
-def _of_type(path: str, each: Object) -> list[Cause]:
+def _check_slice_endpoints(path: str, each: Object) -> list[Cause]:
     """Check an EndpointSlice's endpoints; addresses are checked only for a known `addressType`."""
     if too_many := _MAX_ENDPOINTS(path, each):
         return too_many
@@ -144,12 +148,12 @@ class EndpointSliceStrategy(Strategy):
     generation = True
     step_first = False
     defaults = Defaults(within={"ports": Defaults(absent={"protocol": "TCP", "name": ""})})
-    rules = Rules(
+    rules = RuleTable(
         ("addressType", REQUIRED, one_of("FQDN", "IPv4", "IPv6")),
         (
             "ports",
-            Few(20000),
-            Rules(
+            MaxItems(20000),
+            RuleTable(
                 ("[].name?", LABEL),
                 ("[].name", TEXT, UNIQUE),
                 ("[].protocol", _PROTOCOL),
@@ -169,24 +173,29 @@ class EndpointSliceStrategy(Strategy):
         if new.get("endpoints") != old.get("endpoints"):
             self.prepare_create(new)
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Count a change of the labels, or of anything outside metadata, as a new generation."""
         labels = [obj["metadata"].get("labels") for obj in (new, old)]
         rest = [{k: v for k, v in obj.items() if k != "metadata"} for obj in (new, old)]
         return labels[0] != labels[1] or rest[0] != rest[1]
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        return _of_type("", obj)
+        return _check_slice_endpoints("", obj)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse a change of `addressType`, and check the endpoints if they change."""
-        wrong = unchanged("", new, old, "addressType")
+        wrong = check_immutable("", new, old, "addressType")
         if new.get("endpoints") == old.get("endpoints"):
             return wrong
-        return ratcheted(_of_type("", new), lambda: _of_type("", old)) + wrong
+        return (
+            drop_ratcheted_errors(
+                _check_slice_endpoints("", new), lambda: _check_slice_endpoints("", old)
+            )
+            + wrong
+        )
 
 
-def _reached(subsets: Any) -> Iterator[str]:
+def _subset_host_ports(subsets: Any) -> Iterator[str]:
     for subset in subsets or ():
         ports = [port.get("port") for port in subset.get("ports") or ()]
         for address in subset.get("addresses") or ():
@@ -197,25 +206,25 @@ def _reached(subsets: Any) -> Iterator[str]:
                 yield ip
 
 
-def _of_subsets(obj: Obj, _: float) -> str:
-    return shortened(list(_reached(obj.get("subsets")))) or NONE
+def _subsets_cell(obj: Obj, _: float) -> str:
+    return join_truncated(list(_subset_host_ports(obj.get("subsets")))) or NONE
 
 
-def _of_ports(obj: Obj, _: float) -> str:
+def _ports_cell(obj: Obj, _: float) -> str:
     ports = [str(p.get("port") or p.get("name") or "*") for p in obj.get("ports") or ()]
-    return shortened(ports) or UNSET
+    return join_truncated(ports) or UNSET
 
 
-def _of_endpoints(obj: Obj, _: float) -> str:
+def _slice_addresses_cell(obj: Obj, _: float) -> str:
     found = [a for e in obj.get("endpoints") or () for a in e.get("addresses") or ()]
-    return shortened(found) or UNSET
+    return join_truncated(found) or UNSET
 
 
 ROWS = (
     Resource(
         kinds.ENDPOINTS,
         EndpointsStrategy(),
-        columns("Name", ("Endpoints", _of_subsets), "Age"),
+        build_columns("Name", ("Endpoints", _subsets_cell), "Age"),
         storage_prefix="/registry/services/endpoints/",
         short_names=("ep",),
         deprecated="v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
@@ -224,11 +233,11 @@ ROWS = (
     Resource(
         kinds.ENDPOINT_SLICE,
         EndpointSliceStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("AddressType", "addressType", ""),
-            ("Ports", _of_ports),
-            ("Endpoints", _of_endpoints),
+            ("Ports", _ports_cell),
+            ("Endpoints", _slice_addresses_cell),
             "Age",
         ),
         effect="written for Services; read by proxy and DNS",

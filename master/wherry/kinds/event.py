@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import Obj, age, name_of, titled
+from wherry.kinds.columns import Obj, columns_from_titles, format_age, name_of
 from wherry.kinds.resource import Conversion, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Strategy
@@ -47,7 +47,7 @@ class EventStrategy(Strategy):
     create_on_update = True
     any_finalizer = True
 
-    check_name = staticmethod(names.path_segment)
+    check_name = staticmethod(names.path_segment_errors)
 
     def default(self, obj: Object) -> None:
         """Default `reportingComponent` and `reportingInstance` from the older field `source`."""
@@ -58,14 +58,14 @@ class EventStrategy(Strategy):
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check `involvedObject.namespace`, and the fields that `eventTime` makes required."""
-        return _either_form(obj, "reportingComponent")
+        return _check_common_fields(obj, "reportingComponent")
 
 
-def validate_new(event: Object) -> list[Cause]:
+def validate_events_v1_create(event: Object) -> list[Cause]:
     """Return the errors of an Event created through events.k8s.io/v1, given in core v1 form."""
-    wrong = _either_form(event, _SHOWN["reportingComponent"])
-    wrong += _subdomain(event["metadata"])
-    wrong += _series(event)
+    wrong = _check_common_fields(event, _SHOWN["reportingComponent"])
+    wrong += _check_subdomain_name(event["metadata"])
+    wrong += _check_series(event)
     if not event.get("eventTime"):
         wrong.append(fields.required("eventTime"))
     if event.get("type") not in _TYPES:
@@ -75,11 +75,11 @@ def validate_new(event: Object) -> list[Cause]:
     ]
 
 
-def validate_step(new: Object, old: Object) -> list[Cause]:
+def validate_events_v1_update(new: Object, old: Object) -> list[Cause]:
     """Return the errors of an Event update through events.k8s.io/v1, given in core v1 form."""
-    wrong = _either_form(new, _SHOWN["reportingComponent"])
+    wrong = _check_common_fields(new, _SHOWN["reportingComponent"])
     if new.get("series") != old.get("series"):
-        wrong += _series(new)
+        wrong += _check_series(new)
     return wrong + [
         fields.invalid(_SHOWN.get(field, field), new.get(field, nothing), fields.IMMUTABLE)
         for field, nothing in _UNCHANGED
@@ -87,17 +87,17 @@ def validate_step(new: Object, old: Object) -> list[Cause]:
     ]
 
 
-def _subdomain(meta: Object) -> list[Cause]:
+def _check_subdomain_name(meta: Object) -> list[Cause]:
     """Require `name` and `generateName` to be DNS subdomains, as only events.k8s.io/v1 does."""
     generate = meta.get("generateName", "")
-    reasons = names.dns1123_subdomain(names.masked(generate)) if generate else ()
+    reasons = names.dns1123_subdomain_errors(names.mask_trailing_dash(generate)) if generate else ()
     wrong = [fields.invalid("metadata.generateName", generate, why) for why in reasons]
     if meta.get("name"):
-        wrong += names.check("metadata.name", meta["name"], names.dns1123_subdomain)
+        wrong += names.check("metadata.name", meta["name"], names.dns1123_subdomain_errors)
     return wrong
 
 
-def _either_form(event: Object, reporter_at: str) -> list[Cause]:
+def _check_common_fields(event: Object, reporter_at: str) -> list[Cause]:
     namespace = event["metadata"].get("namespace", "")
     about = event.get("involvedObject", {}).get("namespace", "")
     if event.get("eventTime"):
@@ -108,13 +108,13 @@ def _either_form(event: Object, reporter_at: str) -> list[Cause]:
     if misplaced:
         detail = "does not match event.namespace"
         wrong.append(fields.invalid("involvedObject.namespace", about, detail))
-    return wrong + _new_form(event, reporter_at) if event.get("eventTime") else wrong
+    return wrong + _check_new_style_fields(event, reporter_at) if event.get("eventTime") else wrong
 
 
-def _new_form(event: Object, reporter_at: str) -> list[Cause]:
+def _check_new_style_fields(event: Object, reporter_at: str) -> list[Cause]:
     reporter = event.get("reportingComponent", "")
     wrong = [] if reporter else [fields.required(reporter_at)]
-    wrong += names.check(reporter_at, reporter, names.qualified_name)
+    wrong += names.check(reporter_at, reporter, names.qualified_name_errors)
     for field in ("reportingInstance", "action", "reason"):
         if not event.get(field):
             wrong.append(fields.required(field))
@@ -125,7 +125,7 @@ def _new_form(event: Object, reporter_at: str) -> list[Cause]:
     return wrong
 
 
-def _series(event: Object) -> list[Cause]:
+def _check_series(event: Object) -> list[Cause]:
     series = event.get("series")
     if series is None:
         return []
@@ -166,9 +166,11 @@ def from_stored(event: Object) -> Object:
     return {_NAMES.get(name, name): value for name, value in event.items()}
 
 
-def refused(event: Object, old: Object | None) -> list[Cause]:
+def events_v1_errors(event: Object, old: Object | None) -> list[Cause]:
     """Return the errors that only events.k8s.io/v1 reports; both Events are in the stored form."""
-    wrong = validate_new(event) if old is None else validate_step(event, old)
+    wrong = (
+        validate_events_v1_create(event) if old is None else validate_events_v1_update(event, old)
+    )
     for index, finalizer in enumerate(event["metadata"].get("finalizers", ())):
         wrong += names.check_standard_finalizer(f"metadata.finalizers[{index}]", finalizer)
     return wrong
@@ -177,7 +179,7 @@ def refused(event: Object, old: Object | None) -> list[Cause]:
 # -- what is served -------------------------------------------------------------------------
 
 
-def _cells(obj: Obj, now: float) -> list[Any]:
+def _event_cells(obj: Obj, now: float) -> list[Any]:
     about, source = obj.get("involvedObject") or {}, obj.get("source") or {}
     series = obj.get("series") or {}
     first = obj.get("firstTimestamp") or obj.get("eventTime")
@@ -186,14 +188,14 @@ def _cells(obj: Obj, now: float) -> list[Any]:
     host = source.get("host") or obj.get("reportingInstance", "")
     kind = str(about.get("kind", "")).lower()
     return [
-        age(last, now),
+        format_age(last, now),
         obj.get("type", ""),
         obj.get("reason", ""),
         f"{kind}/{about['name']}" if about.get("name") else kind,
         about.get("fieldPath", ""),
         f"{component}, {host}" if host else component,
         str(obj.get("message", "")).strip(),
-        age(first, now),
+        format_age(first, now),
         series.get("count") or obj.get("count") or 1,
         name_of(obj),
     ]
@@ -217,14 +219,14 @@ ROWS = (
     Resource(
         kinds.EVENT,
         EventStrategy(),
-        titled(_COLUMNS, _cells),
+        columns_from_titles(_COLUMNS, _event_cells),
         short_names=("ev",),
         field_selectors=_FIELDS,
         effect="deleted after an hour",
     ),
     Resource(
         kinds.EVENT_V1,
-        columns=titled(_COLUMNS, lambda obj, now: _cells(to_stored(obj), now)),
+        columns=columns_from_titles(_COLUMNS, lambda obj, now: _event_cells(to_stored(obj), now)),
         short_names=("ev",),
         field_selectors=tuple(
             field.replace("involvedObject.", "regarding.").replace("Component", "Controller")
@@ -233,7 +235,7 @@ ROWS = (
         ),
         stored_as=kinds.EVENT,
         conversion=Conversion(
-            kinds.EVENT_V1, kinds.EVENT, to_stored, from_stored, _SELECTED, refused
+            kinds.EVENT_V1, kinds.EVENT, to_stored, from_stored, _SELECTED, events_v1_errors
         ),
     ),
 )

@@ -6,13 +6,13 @@ from typing import Any, ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, Cell, Obj, columns, condition_of
+from wherry.kinds.columns import NONE, Cell, Obj, build_columns, condition_of
 from wherry.kinds.flow_defaults import CATCH_ALL, LEVELS, SCHEMAS
 from wherry.kinds.flow_rule import FLOW_RULE
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import in_range
+from wherry.kinds.rules.formats import check_in_range
 from wherry.kinds.rules.table import (
     REQUIRED,
     STRUCT,
@@ -20,7 +20,7 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Required,
-    Rules,
+    RuleTable,
     at_least,
     at_most,
 )
@@ -32,12 +32,12 @@ _MAX_PRECEDENCE = 10000
 _MAX_QUEUES = 10_000_000
 _MAX_HASH_BITS = 60
 """How many bits of a flow's hash shuffle sharding may use to choose the flow's queues."""
-_STATUS = Rules(
+_STATUS = RuleTable(
     ("status.conditions[].type", TEXT, UNIQUE, REQUIRED),
 )
 
 
-def _first(_: str, obj: Object) -> list[Cause]:
+def _check_matching_precedence(_: str, obj: Object) -> list[Cause]:
     precedence = obj["spec"]["matchingPrecedence"]
     if precedence != 1 or obj["metadata"].get("name", "") == _EXEMPT_NAME:
         return []
@@ -45,7 +45,7 @@ def _first(_: str, obj: Object) -> list[Cause]:
     return [fields.invalid("spec.matchingPrecedence", precedence, detail)]
 
 
-def _method(path: str, method: Object) -> list[Cause]:
+def _check_distinguisher_method(path: str, method: Object) -> list[Cause]:
     allowed = ("ByNamespace", "ByUser")
     if method.get("type") in allowed:
         return []
@@ -85,7 +85,7 @@ class _FlowStrategy(Strategy):
 
         An earlier release may have stored a different spec.
         """
-        return self.validate_create(new) if self.is_change(new, old) else []
+        return self.validate_create(new) if self.bumps_generation(new, old) else []
 
 
 class FlowSchemaStrategy(_FlowStrategy):
@@ -93,24 +93,24 @@ class FlowSchemaStrategy(_FlowStrategy):
 
     specs = SCHEMAS
     defaults = Defaults(made={"spec": Defaults(empty={"matchingPrecedence": 1000})})
-    rules = Rules(
+    rules = RuleTable(
         (
             "spec.matchingPrecedence",
             at_least(1, "must be a positive value"),
             at_most(_MAX_PRECEDENCE, f"must not be greater than {_MAX_PRECEDENCE}"),
         ),
-        ("", _first),
-        ("spec.distinguisherMethod", _method),
+        ("", _check_matching_precedence),
+        ("spec.distinguisherMethod", _check_distinguisher_method),
         (
             "spec.priorityLevelConfiguration",
             STRUCT,
-            Rules(("name", Required("must reference a priority level"), SUBDOMAIN)),
+            RuleTable(("name", Required("must reference a priority level"), SUBDOMAIN)),
         ),
         ("spec.rules[]", FLOW_RULE),
     )
 
 
-def _type(_: str, obj: Object) -> list[Cause]:
+def _check_exempt_type(_: str, obj: Object) -> list[Cause]:
     kind, is_exempt = obj["spec"].get("type", ""), obj["metadata"].get("name", "") == _EXEMPT_NAME
     if is_exempt == (kind == "Exempt"):
         return []
@@ -118,7 +118,7 @@ def _type(_: str, obj: Object) -> list[Cause]:
     return [fields.invalid("spec.type", kind, detail)]
 
 
-def _level(path: str, spec: Object) -> list[Cause]:
+def _check_level_spec(path: str, spec: Object) -> list[Cause]:
     """Check that a priority level's `limited` or `exempt` field matches its `type`."""
     kind, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     at, wrong = f"{path}.limited", list[Cause]()
@@ -135,33 +135,33 @@ def _level(path: str, spec: Object) -> list[Cause]:
     return wrong + _LIMITED(at, limited)
 
 
-def _percent(path: str, value: int) -> list[Cause]:
-    return in_range(path, value, 0, 100)
+def _check_percent(path: str, value: int) -> list[Cause]:
+    return check_in_range(path, value, 0, 100)
 
 
-def _response(path: str, response: Object) -> list[Cause]:
+def _check_limit_response(path: str, response: Object) -> list[Cause]:
     kind, queuing, at = response.get("type", ""), response.get("queuing"), f"{path}.queuing"
     if kind == "Queue":
         detail = "must not be empty if limited.limitResponse.type is Limited"
-        return [fields.required(at, detail)] if queuing is None else _queues(at, queuing)
+        return [fields.required(at, detail)] if queuing is None else _check_queuing(at, queuing)
     if kind != "Reject":
         return [fields.unsupported(f"{path}.type", kind, ("Queue", "Reject"))]
     detail = "must be nil if limited.limitResponse.type is not Limited"
     return [] if queuing is None else [fields.forbidden(at, detail)]
 
 
-_SHARES = Rules(
+_SHARES = RuleTable(
     ("nominalConcurrencyShares", at_least(0, "must be a non-negative integer")),
-    ("lendablePercent", _percent),
+    ("lendablePercent", _check_percent),
 )
-_LIMITED = Rules(
+_LIMITED = RuleTable(
     ("", _SHARES),
     ("borrowingLimitPercent", at_least(0, "if specified, must be a non-negative integer")),
-    ("limitResponse", STRUCT, _response),
+    ("limitResponse", STRUCT, _check_limit_response),
 )
 
 
-def _queues(path: str, queuing: Object) -> list[Cause]:
+def _check_queuing(path: str, queuing: Object) -> list[Cause]:
     queues, hand, limit = (queuing[f] for f in ("queues", "handSize", "queueLengthLimit"))
     wrong: list[Cause] = []
     if limit <= 0:
@@ -211,19 +211,19 @@ class PriorityLevelConfigurationStrategy(_FlowStrategy):
             )
         }
     )
-    rules = Rules(("", _type), ("spec", _level))
+    rules = RuleTable(("", _check_exempt_type), ("spec", _check_level_spec))
 
 
-def _missing(obj: Obj, _: float) -> str:
+def _dangling_cell(obj: Obj, _: float) -> str:
     return (condition_of(obj, "Dangling") or {}).get("status") or "?"
 
 
-def _shares_of(obj: Obj, _: float) -> Any:
+def _shares_cell(obj: Obj, _: float) -> Any:
     spec = obj.get("spec", {})
     return (spec.get("limited") or spec.get("exempt") or {}).get("nominalConcurrencyShares", NONE)
 
 
-def _queuing(field: str) -> Cell:
+def _queuing_cell(field: str) -> Cell:
     def cell(obj: Obj, _: float) -> Any:
         response = (obj.get("spec", {}).get("limited") or {}).get("limitResponse") or {}
         return (response.get("queuing") or {}).get(field, NONE)
@@ -235,13 +235,13 @@ ROWS = (
     Resource(
         kinds.FLOW_SCHEMA,
         FlowSchemaStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("PriorityLevel", "spec.priorityLevelConfiguration.name", ""),
             ("MatchingPrecedence:integer", "spec.matchingPrecedence", 0),
             ("DistinguisherMethod", "spec.distinguisherMethod.type", NONE),
             "Age",
-            ("MissingPL", _missing),
+            ("MissingPL", _dangling_cell),
         ),
         subresources=(STATUS,),
         effect="assigns requests to a priority level",
@@ -249,13 +249,13 @@ ROWS = (
     Resource(
         kinds.PRIORITY_LEVEL_CONFIGURATION,
         PriorityLevelConfigurationStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Type", "spec.type", ""),
-            ("NominalConcurrencyShares:integer", _shares_of),
-            ("Queues:integer", _queuing("queues")),
-            ("HandSize:integer", _queuing("handSize")),
-            ("QueueLengthLimit:integer", _queuing("queueLengthLimit")),
+            ("NominalConcurrencyShares:integer", _shares_cell),
+            ("Queues:integer", _queuing_cell("queues")),
+            ("HandSize:integer", _queuing_cell("handSize")),
+            ("QueueLengthLimit:integer", _queuing_cell("queueLengthLimit")),
             "Age",
         ),
         subresources=(STATUS,),

@@ -14,8 +14,8 @@ from wherry.kinds.rules.table import (
     SUBDOMAIN,
     Required,
     Row,
-    Rules,
-    alone,
+    RuleTable,
+    wildcard_alone,
 )
 
 _SUBJECTS = {"ServiceAccount": "serviceAccount", "User": "user", "Group": "group"}
@@ -34,19 +34,19 @@ _VERBS = (
 _MEMBER = "each member of this list must be '*' or a DNS-1123 label; "
 
 
-def _name(path: str, name: str) -> list[Cause]:
+def _check_subject_name(path: str, name: str) -> list[Cause]:
     return [] if name in ("", "*") else SUBDOMAIN(path, name)
 
 
-_ACCOUNT = Rules(
+_ACCOUNT = RuleTable(
     ("name", REQUIRED),
-    ("name", _name),
+    ("name", _check_subject_name),
     ("namespace", Required("must specify namespace for service account"), LABEL),
 )
-_OTHER = Rules(("name", REQUIRED))
+_OTHER = RuleTable(("name", REQUIRED))
 
 
-def _subject(path: str, subject: Object) -> list[Cause]:
+def _check_subject(path: str, subject: Object) -> list[Cause]:
     kind = subject.get("kind", "")
     if kind not in _SUBJECTS:
         return [fields.unsupported(f"{path}.kind", kind, _KINDS)]
@@ -65,37 +65,37 @@ def _subject(path: str, subject: Object) -> list[Cause]:
     ]
 
 
-def _verbs(path: str, verbs: list[str]) -> list[Cause]:
+def _check_verbs(path: str, verbs: list[str]) -> list[Cause]:
     if "*" in verbs:
-        return alone("verbs")(path, verbs)
+        return wildcard_alone("verbs")(path, verbs)
     return [] if set(verbs) <= set(_VERBS) else [fields.unsupported(path, verbs, _VERBS)]
 
 
-def _namespaces(path: str, rule: Object) -> list[Cause]:
+def _check_namespaces(path: str, rule: Object) -> list[Cause]:
     namespaces, at = rule.get("namespaces", []), f"{path}.namespaces"
     if not namespaces and not rule.get("clusterScope"):
         detail = "resource rules that are not cluster scoped must supply at least one namespace"
         return [fields.required(at, detail)]
     if "*" in namespaces:
-        return alone("namespaces")(at, namespaces)
+        return wildcard_alone("namespaces")(at, namespaces)
     return [
         fields.invalid(f"{at}[{index}]", namespace, _MEMBER + reason)
         for index, namespace in enumerate(namespaces)
-        for reason in names.dns1123_label(namespace)
+        for reason in names.dns1123_label_errors(namespace)
     ]
 
 
-def _urls(path: str, urls: list[str]) -> list[Cause]:
+def _check_non_resource_urls(path: str, urls: list[str]) -> list[Cause]:
     if "*" in urls:
-        return alone("non-resource URLs")(path, urls)
+        return wildcard_alone("non-resource URLs")(path, urls)
     return [
         fields.invalid(f"{path}[{index}]", url, why)
         for index, url in enumerate(urls)
-        if (why := _refuse_url(url))
+        if (why := _url_error(url))
     ]
 
 
-def _refuse_url(url: str) -> str:
+def _url_error(url: str) -> str:
     stars = url.count("*")
     for refused, why in (
         (not url, "must not be empty"),
@@ -109,40 +109,44 @@ def _refuse_url(url: str) -> str:
     return ""
 
 
-def _some_rules(path: str, rule: Object) -> list[Cause]:
+def _require_rules(path: str, rule: Object) -> list[Cause]:
     if rule.get("resourceRules") or rule.get("nonResourceRules"):
         return []
     detail = "at least one of resourceRules and nonResourceRules has to be non-empty"
     return [fields.required(path, detail)]
 
 
-_VERBS_ROW: Row = ("verbs", Required("verbs must contain at least one value"), _verbs)
-FLOW_RULE: Final = Rules(
+_VERBS_ROW: Row = ("verbs", Required("verbs must contain at least one value"), _check_verbs)
+FLOW_RULE: Final = RuleTable(
     ("subjects", Required("subjects must contain at least one value")),
-    ("subjects[]", _subject),
-    ("", _some_rules),
+    ("subjects[]", _check_subject),
+    ("", _require_rules),
     (
         "resourceRules[]",
-        Rules(
+        RuleTable(
             _VERBS_ROW,
             (
                 "apiGroups",
                 Required("resource rules must supply at least one api group"),
-                alone("api groups"),
+                wildcard_alone("api groups"),
             ),
             (
                 "resources",
                 Required("resource rules must supply at least one resource"),
-                alone("resources"),
+                wildcard_alone("resources"),
             ),
-            ("", _namespaces),
+            ("", _check_namespaces),
         ),
     ),
     (
         "nonResourceRules[]",
-        Rules(
+        RuleTable(
             _VERBS_ROW,
-            ("nonResourceURLs", Required("nonResourceURLs must contain at least one value"), _urls),
+            (
+                "nonResourceURLs",
+                Required("nonResourceURLs must contain at least one value"),
+                _check_non_resource_urls,
+            ),
         ),
     ),
 )

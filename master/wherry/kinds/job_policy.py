@@ -9,8 +9,8 @@ from typing import Any
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.formats import not_negative
-from wherry.kinds.rules.table import QUALIFIED, TEXT, Few, Part, Required, Rules, one_of
+from wherry.kinds.rules.formats import check_not_negative
+from wherry.kinds.rules.table import QUALIFIED, TEXT, MaxItems, Part, Required, RuleTable, one_of
 
 _MAX_RULES = 20
 _MAX_CODES = 255
@@ -24,19 +24,19 @@ class IndexesError(ValueError):
     """A list of completion indexes such as `1,3-5` cannot be parsed; the message says why."""
 
 
-def _choice(*allowed: str) -> tuple[Part, ...]:
+def _required_enum_rules(*allowed: str) -> tuple[Part, ...]:
     shown = " ".join(f'"{each}"' for each in allowed)
     return (TEXT, Required(f"valid values: [{shown}]"), one_of(*allowed))
 
 
-_RULES = Rules(("rules", Few(20)))
-_ACTION = Rules(("action", *_choice("Count", "FailIndex", "FailJob", "Ignore")))
-_PATTERNS = Rules(
-    ("onPodConditions", Few(20)),
+_RULES = RuleTable(("rules", MaxItems(20)))
+_ACTION = RuleTable(("action", *_required_enum_rules("Count", "FailIndex", "FailJob", "Ignore")))
+_PATTERNS = RuleTable(
+    ("onPodConditions", MaxItems(20)),
     ("onPodConditions[].type", TEXT, QUALIFIED),
-    ("onPodConditions[].status", *_choice("False", "True", "Unknown")),
+    ("onPodConditions[].status", *_required_enum_rules("False", "True", "Unknown")),
 )
-_OPERATOR = Rules(("operator", *_choice("In", "NotIn")))
+_OPERATOR = RuleTable(("operator", *_required_enum_rules("In", "NotIn")))
 
 
 def validate_failure_policy(path: str, spec: Object) -> list[Cause]:
@@ -45,28 +45,30 @@ def validate_failure_policy(path: str, spec: Object) -> list[Cause]:
     known = {c.get("name") for field in _CONTAINERS for c in pod.get(field, ())}
     wrong = _RULES(path, policy)
     for index, rule in enumerate(policy.get("rules", ())):
-        wrong += _failure_rule(f"{path}.rules[{index}]", rule, spec, known)
+        wrong += _check_failure_rule(f"{path}.rules[{index}]", rule, spec, known)
     return wrong
 
 
-def _failure_rule(path: str, rule: Object, spec: Object, known: Collection[Any]) -> list[Cause]:
+def _check_failure_rule(
+    path: str, rule: Object, spec: Object, known: Collection[Any]
+) -> list[Cause]:
     wrong = _ACTION(path, rule)
     if rule.get("action") == "FailIndex" and "backoffLimitPerIndex" not in spec:
         detail = "requires the backoffLimitPerIndex to be set"
         wrong.append(fields.invalid(f"{path}.action", "FailIndex", detail))
     has_codes, has_patterns = "onExitCodes" in rule, bool(rule.get("onPodConditions"))
     if has_codes:
-        wrong += _exit_codes(f"{path}.onExitCodes", rule["onExitCodes"], known)
+        wrong += _check_exit_codes(f"{path}.onExitCodes", rule["onExitCodes"], known)
     wrong += _PATTERNS(path, rule)
     if has_codes == has_patterns:
         what = "both" if has_codes else "one of"
         end = "not supported" if has_codes else "required"
         detail = f"specifying {what} OnExitCodes and OnPodConditions is {end}"
-        wrong.append(fields.invalid_whole(path, detail))
+        wrong.append(fields.invalid_without_value(path, detail))
     return wrong
 
 
-def _exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[Cause]:
+def _check_exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[Cause]:
     operator, values, at = codes.get("operator", ""), codes.get("values", []), f"{path}.values"
     wrong = _OPERATOR(path, codes)
     if "containerName" in codes and codes["containerName"] not in known:
@@ -99,11 +101,11 @@ def validate_success_policy(path: str, spec: Object) -> list[Cause]:
     if len(rules) > _MAX_RULES:
         wrong.append(fields.too_many(at, len(rules), _MAX_RULES))
     for index, rule in enumerate(rules):
-        wrong += _success_rule(f"{at}[{index}]", rule, spec.get("completions", 0))
+        wrong += _check_success_rule(f"{at}[{index}]", rule, spec.get("completions", 0))
     return wrong
 
 
-def _success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
+def _check_success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
     indexes, count = rule.get("succeededIndexes"), rule.get("succeededCount")
     wrong: list[Cause] = []
     if indexes is None and count is None:
@@ -121,7 +123,7 @@ def _success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
             wrong.append(fields.invalid(at, indexes, detail))
     if count is not None:
         at = f"{path}.succeededCount"
-        wrong += not_negative(path, rule, "succeededCount")
+        wrong += check_not_negative(path, rule, "succeededCount")
         if count > completions:
             detail = (
                 f"must be less than or equal to {completions} (the number of specified completions)"
@@ -144,27 +146,27 @@ def parse_indexes(text: str, completions: int) -> list[tuple[int, int]]:
     """
     found: list[tuple[int, int]] = []
     for part in text.split(",") if text else ():
-        first, last = _interval(part, completions)
+        first, last = _parse_interval(part, completions)
         if found and found[-1][1] >= first:
             raise IndexesError(f"non-increasing order, previous: {found[-1][1]}, current: {first}")
         found.append((first, last))
     return found
 
 
-def _interval(text: str, completions: int) -> tuple[int, int]:
+def _parse_interval(text: str, completions: int) -> tuple[int, int]:
     ends = text.split("-")
     if len(ends) > 2:
         raise IndexesError(
             f'the fragment "{text}" violates the requirement that an index interval can have at '
             "most two parts separated by '-'"
         )
-    first, last = (_index(ends[0], completions), _index(ends[-1], completions))
+    first, last = (_parse_index(ends[0], completions), _parse_index(ends[-1], completions))
     if len(ends) == 2 and first >= last:
         raise IndexesError(f"non-increasing order, previous: {first}, current: {last}")
     return first, last
 
 
-def _index(text: str, completions: int) -> int:
+def _parse_index(text: str, completions: int) -> int:
     digits = text[1:] if text[:1] == "+" else text
     if not (digits.isascii() and digits.isdecimal() and len(digits) <= _LONGEST_INDEX):
         raise IndexesError(f'cannot convert string to integer for index: "{text}"')

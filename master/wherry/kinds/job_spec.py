@@ -11,7 +11,7 @@ from wherry.kinds.job_policy import validate_failure_policy, validate_success_po
 from wherry.kinds.pod.spec import validate_template
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_domain_path
-from wherry.kinds.rules.table import NOT_NEGATIVE, Rules
+from wherry.kinds.rules.table import NOT_NEGATIVE, RuleTable
 
 _MAX_INDEXED = 100_000
 """The bound of an indexed Job's `parallelism` and `maxFailedIndexes`. Above this many
@@ -21,23 +21,23 @@ _MAX_AT_MANY = 10_000
 `backoffLimitPerIndex` and very many completions."""
 
 
-def _failed_indexes(path: str, spec: Object) -> list[Cause]:
+def _check_max_failed_indexes(path: str, spec: Object) -> list[Cause]:
     if "maxFailedIndexes" not in spec or "backoffLimitPerIndex" in spec:
         return []
     return [fields.required(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is specified")]
 
 
-def _managed_by(path: str, manager: str) -> list[Cause]:
+def _check_managed_by(path: str, manager: str) -> list[Cause]:
     if not manager:
         return [fields.required(path)]
     too_long = [fields.too_long(path, 63)] if len(manager) > 63 else []
     return check_domain_path(path, manager) + too_long
 
 
-def _mode(path: str, spec: Object) -> list[Cause]:
+def _check_completion_mode(path: str, spec: Object) -> list[Cause]:
     mode = spec.get("completionMode", "NonIndexed")
     if mode == "Indexed":
-        return _indexed(path, spec)
+        return _check_indexed_job(path, spec)
     if mode != "NonIndexed":
         return [fields.unsupported(f"{path}.completionMode", mode, ("NonIndexed", "Indexed"))]
     return [
@@ -47,7 +47,7 @@ def _mode(path: str, spec: Object) -> list[Cause]:
     ]
 
 
-def _indexed(path: str, spec: Object) -> list[Cause]:
+def _check_indexed_job(path: str, spec: Object) -> list[Cause]:
     completions, parallel = spec.get("completions"), spec.get("parallelism", 0)
     failed, at = spec.get("maxFailedIndexes"), f"{path}.maxFailedIndexes"
     wrong: list[Cause] = []
@@ -79,7 +79,7 @@ def _indexed(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-def _policies(path: str, spec: Object) -> list[Cause]:
+def _check_policies(path: str, spec: Object) -> list[Cause]:
     """Check a Job's `podFailurePolicy`, `podReplacementPolicy` and `successPolicy`."""
     wrong: list[Cause] = []
     allowed = ["Failed", "TerminatingOrFailed"]
@@ -97,7 +97,7 @@ def _policies(path: str, spec: Object) -> list[Cause]:
     return [*wrong, fields.unsupported(f"{path}.podReplacementPolicy", policy, allowed)]
 
 
-def _restart(path: str, spec: Object) -> list[Cause]:
+def _check_restart_policy(path: str, spec: Object) -> list[Cause]:
     policy = spec["template"].get("spec", {}).get("restartPolicy", "")
     at = f"{path}.template.spec.restartPolicy"
     if policy in ("", "Always"):  # what nobody chose is "Always" by then
@@ -110,7 +110,7 @@ def _restart(path: str, spec: Object) -> list[Cause]:
     return []
 
 
-validate_job: Final = Rules(
+validate_job: Final = RuleTable(
     ("parallelism", NOT_NEGATIVE),
     ("completions", NOT_NEGATIVE),
     ("activeDeadlineSeconds", NOT_NEGATIVE),
@@ -118,10 +118,10 @@ validate_job: Final = Rules(
     ("ttlSecondsAfterFinished", NOT_NEGATIVE),
     ("backoffLimitPerIndex", NOT_NEGATIVE),
     ("maxFailedIndexes", NOT_NEGATIVE),
-    ("", _failed_indexes),
-    ("managedBy", _managed_by),
-    ("", _mode, _policies),
+    ("", _check_max_failed_indexes),
+    ("managedBy", _check_managed_by),
+    ("", _check_completion_mode, _check_policies),
     ("template", validate_template),
-    ("", _restart),
+    ("", _check_restart_policy),
 )
 """Checks all of a Job's spec except the selector."""

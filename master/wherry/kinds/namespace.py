@@ -2,11 +2,11 @@
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import columns
+from wherry.kinds.columns import build_columns
 from wherry.kinds.resource import ALL_VERBS, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.names import check_finalizer
-from wherry.kinds.strategy import Strategy, keep
+from wherry.kinds.strategy import Strategy, keep_field
 
 NAME_LABEL = "kubernetes.io/metadata.name"
 _OURS = "kubernetes"
@@ -18,7 +18,7 @@ class NamespaceStrategy(Strategy):
     The namespace controller removes that finalizer.
     """
 
-    check_name = staticmethod(names.dns1123_label)
+    check_name = staticmethod(names.dns1123_label_errors)
 
     def default(self, obj: Object) -> None:
         """Label the namespace with its name, so that selectors can choose by it."""
@@ -34,8 +34,8 @@ class NamespaceStrategy(Strategy):
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep a Namespace's stored spec and status; only `finalize` changes `spec.finalizers`."""
-        keep(new, old, "spec")
-        keep(new, old, "status")
+        keep_field(new, old, "spec")
+        keep_field(new, old, "status")
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Keep the label `kubernetes.io/metadata.name` in a status update, and default the phase."""
@@ -64,7 +64,7 @@ ROWS = (
     Resource(
         kinds.NAMESPACE,
         NamespaceStrategy(),
-        columns("Name", ("Status", "status.phase", ""), "Age"),
+        build_columns("Name", ("Status", "status.phase", ""), "Age"),
         short_names=("ns",),
         subresources=(STATUS, Subresource("finalize", ("update",))),
         field_selectors=("status.phase",),

@@ -5,10 +5,10 @@ from typing import ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, Obj, columns, selector_text, shortened
+from wherry.kinds.columns import NONE, Obj, build_columns, join_truncated, selector_text
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.address import strict_cidr, strict_ip
+from wherry.kinds.rules.address import strict_cidr_errors, strict_ip_errors
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.formats import (
     check_domain_path,
@@ -22,12 +22,12 @@ from wherry.kinds.rules.table import (
     REQUIRED,
     SEGMENT,
     SUBDOMAIN,
-    Rules,
-    name,
+    RuleTable,
+    max_length,
+    name_rule_test,
     one_of,
-    short,
 )
-from wherry.kinds.service import balancers
+from wherry.kinds.service import load_balancer_addresses
 from wherry.kinds.strategy import Strategy
 
 _CLASS_ANNOTATION = "kubernetes.io/ingress.class"
@@ -36,18 +36,18 @@ _OLD_CLASS = (
 )
 
 
-def _host(path: str, host: str) -> list[Cause]:
-    rule = names.wildcard_subdomain if "*" in host else names.dns1123_subdomain
+def _check_host(path: str, host: str) -> list[Cause]:
+    rule = names.wildcard_subdomain_errors if "*" in host else names.dns1123_subdomain_errors
     return names.check(path, host, rule)
 
 
-def _some_backend(path: str, spec: Object) -> list[Cause]:
+def _require_backend_or_rules(path: str, spec: Object) -> list[Cause]:
     if spec.get("rules") or "defaultBackend" in spec:
         return []
     return [fields.invalid(path, None, "either `defaultBackend` or `rules` must be specified")]
 
 
-def _http_path(at: str, each: Object) -> list[Cause]:
+def _check_http_path(at: str, each: Object) -> list[Cause]:
     kind, where = each.get("pathType"), each.get("path", "")
     if kind is None:
         return [fields.required(f"{at}.pathType", "pathType must be specified")]
@@ -61,20 +61,20 @@ def _http_path(at: str, each: Object) -> list[Cause]:
     return [
         *(fields.invalid(f"{at}.path", where, detail) for detail in wrong),
         *_PATH_TYPE(at, each),
-        *_backend(f"{at}.backend", each.get("backend", {})),
+        *_check_backend(f"{at}.backend", each.get("backend", {})),
     ]
 
 
-_PATH_TYPE = Rules(("pathType", one_of("Exact", "ImplementationSpecific", "Prefix")))
-_REFERENCE = Rules(
+_PATH_TYPE = RuleTable(("pathType", one_of("Exact", "ImplementationSpecific", "Prefix")))
+_REFERENCE = RuleTable(
     ("apiGroup", SUBDOMAIN),
     ("kind", REQUIRED, SEGMENT),
     ("name", REQUIRED, SEGMENT),
 )
-_SERVICE = Rules(("name", REQUIRED, LABEL))
+_SERVICE = RuleTable(("name", REQUIRED, LABEL))
 
 
-def _backend(path: str, backend: Object) -> list[Cause]:
+def _check_backend(path: str, backend: Object) -> list[Cause]:
     resource, service = backend.get("resource"), backend.get("service")
     if resource is not None and service is not None:
         return [fields.invalid(path, "", "cannot set both resource and service backends")]
@@ -87,7 +87,7 @@ def _backend(path: str, backend: Object) -> list[Cause]:
     if port.get("name") and port.get("number"):
         wrong.append(fields.invalid(path, "", "cannot set both port name & port number"))
     elif port.get("name"):
-        wrong += names.check(f"{at}.name", port["name"], names.port_name)
+        wrong += names.check(f"{at}.name", port["name"], names.port_name_errors)
     elif port.get("number"):
         wrong += check_port(f"{at}.number", port["number"])
     else:
@@ -102,18 +102,18 @@ class IngressStrategy(Strategy):
     step_first = False
     first_status: ClassVar[Object] = {"loadBalancer": {}}
     defaults = Defaults(made={"spec": NOTHING})
-    rules = Rules(
-        ("spec", _some_backend),
-        ("spec.defaultBackend", _backend),
-        ("spec.rules[].host?", check_no_ip, _host),
+    rules = RuleTable(
+        ("spec", _require_backend_or_rules),
+        ("spec.defaultBackend", _check_backend),
+        ("spec.rules[].host?", check_no_ip, _check_host),
         ("spec.rules[].http.paths", REQUIRED),
-        ("spec.rules[].http.paths[]", _http_path),
-        ("spec.tls[].hosts[]", _host),
+        ("spec.rules[].http.paths[]", _check_http_path),
+        ("spec.tls[].hosts[]", _check_host),
         ("spec.tls[].secretName?", SUBDOMAIN),
         ("spec.ingressClassName", SUBDOMAIN),
     )
-    status_rules = Rules(
-        ("status.loadBalancer.ingress[].ip?", name(strict_ip)),
+    status_rules = RuleTable(
+        ("status.loadBalancer.ingress[].ip?", name_rule_test(strict_ip_errors)),
         ("status.loadBalancer.ingress[].hostname?", SUBDOMAIN, check_no_ip),
     )
 
@@ -132,7 +132,7 @@ class IngressStrategy(Strategy):
         return (_OLD_CLASS,) if old else ()
 
 
-def _scope(path: str, parameters: Object) -> list[Cause]:
+def _check_parameters_scope(path: str, parameters: Object) -> list[Cause]:
     scope, namespace = parameters["scope"], parameters.get("namespace")
     at, detail = f"{path}.namespace", f"`parameters.scope` is set to '{scope}'"
     if scope == "Namespace":
@@ -149,10 +149,10 @@ class IngressClassStrategy(Strategy):
     defaults = Defaults(
         made={"spec": Defaults(within={"parameters": Defaults(absent={"scope": "Cluster"})})}
     )
-    rules = Rules(
-        ("spec.controller", short(250)),
+    rules = RuleTable(
+        ("spec.controller", max_length(250)),
         ("spec.controller", REQUIRED, check_domain_path),
-        ("spec.parameters", _REFERENCE, _scope),
+        ("spec.parameters", _REFERENCE, _check_parameters_scope),
     )
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
@@ -161,12 +161,12 @@ class IngressClassStrategy(Strategy):
         return [] if now == was else [fields.invalid("spec.controller", now, fields.IMMUTABLE)]
 
 
-def _policy_types(spec: Object) -> None:
+def _default_policy_types(spec: Object) -> None:
     if not spec.get("policyTypes"):
         spec["policyTypes"] = ["Ingress", "Egress"] if spec.get("egress") else ["Ingress"]
 
 
-def _types(path: str, types: list[str]) -> list[Cause]:
+def _check_policy_types(path: str, types: list[str]) -> list[Cause]:
     if len(types) > 2:
         return [fields.invalid(path, types, "may not specify more than two policyTypes")]
     allowed = ("Ingress", "Egress")
@@ -177,7 +177,7 @@ def _types(path: str, types: list[str]) -> list[Cause]:
     ]
 
 
-def _policy_port(path: str, each: Object) -> list[Cause]:
+def _check_policy_port(path: str, each: Object) -> list[Cause]:
     port, end, at = each.get("port"), each.get("endPort"), f"{path}.endPort"
     wrong: list[Cause] = []
     if isinstance(port, int):
@@ -189,10 +189,12 @@ def _policy_port(path: str, each: Object) -> list[Cause]:
     if end is not None:
         why = "not specified" if port is None else "non-numeric"
         wrong.append(fields.invalid(at, end, f"may not be specified when `port` is {why}"))
-    return wrong if port is None else wrong + names.check(f"{path}.port", port, names.port_name)
+    return (
+        wrong if port is None else wrong + names.check(f"{path}.port", port, names.port_name_errors)
+    )
 
 
-def _one_peer(path: str, peer: Object) -> list[Cause]:
+def _check_peer(path: str, peer: Object) -> list[Cause]:
     if not peer:
         return [fields.required(path, "must specify a peer")]
     if "ipBlock" not in peer or len(peer) == 1:
@@ -200,13 +202,13 @@ def _one_peer(path: str, peer: Object) -> list[Cause]:
     return [fields.forbidden(path, "may not specify both ipBlock and another peer")]
 
 
-def _excepted(path: str, block: Object) -> list[Cause]:
+def _check_ip_block_except(path: str, block: Object) -> list[Cause]:
     whole, wrong = parse_cidr(block.get("cidr", "")), list[Cause]()
     if whole is None:
         return wrong
     for index, text in enumerate(block.get("except", ())):
         at, part = f"{path}.except[{index}]", parse_cidr(text)
-        wrong += names.check(at, text, strict_cidr)
+        wrong += names.check(at, text, strict_cidr_errors)
         if part is not None and (
             part.version != whole.version
             or part.prefixlen <= whole.prefixlen
@@ -216,13 +218,17 @@ def _excepted(path: str, block: Object) -> list[Cause]:
     return wrong
 
 
-_PEER = Rules(
+_PEER = RuleTable(
     ("podSelector", validate_label_selector),
     ("namespaceSelector", validate_label_selector),
-    ("ipBlock", Rules(("cidr", REQUIRED, name(strict_cidr))), _excepted),
-    ("", _one_peer),
+    (
+        "ipBlock",
+        RuleTable(("cidr", REQUIRED, name_rule_test(strict_cidr_errors))),
+        _check_ip_block_except,
+    ),
+    ("", _check_peer),
 )
-_PORT = Rules(("protocol", one_of("TCP", "UDP", "SCTP")), ("", _policy_port))
+_PORT = RuleTable(("protocol", one_of("TCP", "UDP", "SCTP")), ("", _check_policy_port))
 _TRAFFIC = Defaults(within={"ports": Defaults(absent={"protocol": "TCP"})})
 
 
@@ -238,26 +244,26 @@ class NetworkPolicyStrategy(Strategy):
             "spec": Defaults(
                 made={"podSelector": NOTHING},
                 within={"ingress": _TRAFFIC, "egress": _TRAFFIC},
-                then=_policy_types,
+                then=_default_policy_types,
             )
         }
     )
-    rules = Rules(
+    rules = RuleTable(
         ("spec.podSelector", validate_label_selector),
         ("spec.ingress[].ports[]", _PORT),
         ("spec.ingress[].from[]", _PEER),
         ("spec.egress[].ports[]", _PORT),
         ("spec.egress[].to[]", _PEER),
-        ("spec.policyTypes", _types),
+        ("spec.policyTypes", _check_policy_types),
     )
 
 
-def _hosts(obj: Obj, _: float) -> str:
+def _hosts_cell(obj: Obj, _: float) -> str:
     rules = obj.get("spec", {}).get("rules") or ()
-    return shortened([rule["host"] for rule in rules if rule.get("host")]) or "*"
+    return join_truncated([rule["host"] for rule in rules if rule.get("host")]) or "*"
 
 
-def _class_parameters(obj: Obj, _: float) -> str:
+def _class_parameters_cell(obj: Obj, _: float) -> str:
     found = obj.get("spec", {}).get("parameters")
     if not found:
         return NONE
@@ -269,11 +275,11 @@ ROWS = (
     Resource(
         kinds.INGRESS,
         IngressStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Class", "spec.ingressClassName", NONE),
-            ("Hosts", _hosts),
-            ("Address", lambda obj, _: ",".join(balancers(obj))),
+            ("Hosts", _hosts_cell),
+            ("Address", lambda obj, _: ",".join(load_balancer_addresses(obj))),
             ("Ports", lambda obj, _: "80, 443" if obj.get("spec", {}).get("tls") else "80"),
             "Age",
         ),
@@ -285,15 +291,18 @@ ROWS = (
     Resource(
         kinds.INGRESS_CLASS,
         IngressClassStrategy(),
-        columns(
-            "Name", ("Controller", "spec.controller", ""), ("Parameters", _class_parameters), "Age"
+        build_columns(
+            "Name",
+            ("Controller", "spec.controller", ""),
+            ("Parameters", _class_parameters_cell),
+            "Age",
         ),
         effect="names the controller; the default class is written into new Ingresses",
     ),
     Resource(
         kinds.NETWORK_POLICY,
         NetworkPolicyStrategy(),
-        columns(
+        build_columns(
             "Name",
             (
                 "Pod-Selector",

@@ -7,12 +7,17 @@ from collections.abc import Sequence
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, UNKNOWN, Cell, Obj, columns, condition_of
-from wherry.kinds.pod.resources import check_whole
+from wherry.kinds.columns import NONE, UNKNOWN, Cell, Obj, build_columns, condition_of
+from wherry.kinds.pod.resources import check_whole_number
 from wherry.kinds.resource import PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.defaulting import drop_unused
-from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, amount_of, check_cidr, check_families
+from wherry.kinds.rules.defaulting import drop_unused_gated_fields
+from wherry.kinds.rules.formats import (
+    NOT_NEGATIVE_TEXT,
+    check_cidr,
+    check_dual_stack,
+    quantity_value,
+)
 from wherry.kinds.strategy import Strategy
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -29,28 +34,28 @@ class NodeStrategy(Strategy):
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the stored status, and drop `configSource` unless the stored Node has it."""
         super().prepare_update(new, old)
-        drop_unused(new.get("spec", {}), old.get("spec", {}), "configSource")
+        drop_unused_gated_fields(new.get("spec", {}), old.get("spec", {}), "configSource")
 
     def default(self, obj: Object) -> None:
         """Fill allocatable from capacity, and keep podCIDR and podCIDRs the same."""
         spec = obj.setdefault("spec", {})
         if cidrs := _pod_cidrs(spec):
             spec["podCIDR"], spec["podCIDRs"] = cidrs[0], cidrs
-        _allocatable(obj.get("status", {}))
+        _default_allocatable(obj.get("status", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Default `allocatable` to `capacity`; drop `config` unless the stored status has it."""
-        drop_unused(new.get("status", {}), old.get("status", {}), "config")
-        _allocatable(new.get("status", {}))
+        drop_unused_gated_fields(new.get("status", {}), old.get("status", {}), "config")
+        _default_allocatable(new.get("status", {}))
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check a Node's taints, resources and `podCIDRs`.
 
         As in Kubernetes, errors in taints are reported under `metadata.taints`.
         """
-        wrong = _taints("metadata.taints", obj.get("spec", {}).get("taints", ()))
-        wrong += _resources(obj.get("status", {}))
-        return wrong + _cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
+        wrong = _check_taints("metadata.taints", obj.get("spec", {}).get("taints", ()))
+        wrong += _check_resource_amounts(obj.get("status", {}))
+        return wrong + _check_pod_cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Require a positive swap capacity in a new Node's status."""
@@ -76,7 +81,7 @@ class NodeStrategy(Strategy):
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
         """Refuse duplicate `addresses`, and invalid amounts in `capacity` and `allocatable`."""
         status = new.get("status", {})
-        wrong = _resources(status)
+        wrong = _check_resource_amounts(status)
         seen: set[tuple[str, str]] = set()
         for index, address in enumerate(status.get("addresses", ())):
             key = (address.get("type", ""), address.get("address", ""))
@@ -86,7 +91,7 @@ class NodeStrategy(Strategy):
         return wrong
 
 
-def _allocatable(status: Object) -> None:
+def _default_allocatable(status: Object) -> None:
     if status.get("capacity") and not status.get("allocatable"):
         status["allocatable"] = dict(status["capacity"])
 
@@ -97,34 +102,34 @@ def _pod_cidrs(spec: Object) -> list[str]:
     return [one] if one and [one] != all_[:1] else list(all_)
 
 
-def _resources(status: Object) -> list[Cause]:
+def _check_resource_amounts(status: Object) -> list[Cause]:
     """Check the amounts in a Node's `capacity` and `allocatable`; names are not checked."""
     wrong: list[Cause] = []
     for field in ("capacity", "allocatable"):
         resources = status.get(field, {})
         for name, shown in resources.items():
             at = f"status.{field}.{name}"
-            if amount_of(shown) < 0:
+            if quantity_value(shown) < 0:
                 wrong.append(fields.invalid(at, shown, NOT_NEGATIVE_TEXT))
-            wrong += check_whole(at, name, shown, amount_of(shown))
+            wrong += check_whole_number(at, name, shown, quantity_value(shown))
     return wrong
 
 
-def _cidrs(path: str, cidrs: list[str]) -> list[Cause]:
+def _check_pod_cidrs(path: str, cidrs: list[str]) -> list[Cause]:
     wrong: list[Cause] = []
     for index, cidr in enumerate(cidrs):
         wrong += check_cidr(f"{path}[{index}]", cidr)
-    return wrong or check_families(path, cidrs, cidrs, "CIDR")
+    return wrong or check_dual_stack(path, cidrs, cidrs, "CIDR")
 
 
-def _taints(path: str, taints: Sequence[Object]) -> list[Cause]:
+def _check_taints(path: str, taints: Sequence[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[tuple[str, str]] = set()
     for index, taint in enumerate(taints):
         at = f"{path}[{index}]"
         key, effect, value = (taint.get(f, "") for f in ("key", "effect", "value"))
-        wrong += names.check(f"{at}.key", key, names.qualified_name)
-        reasons = names.label_value(value)
+        wrong += names.check(f"{at}.key", key, names.qualified_name_errors)
+        reasons = names.label_value_errors(value)
         if reasons:
             wrong.append(fields.invalid(f"{at}.value", value, ";".join(reasons)))
         if not effect:
@@ -142,19 +147,19 @@ def _taints(path: str, taints: Sequence[Object]) -> list[Cause]:
 _ROLE = "node-role.kubernetes.io/"
 
 
-def _state(obj: Obj, _: float) -> str:
+def _status_cell(obj: Obj, _: float) -> str:
     ready = condition_of(obj, "Ready")
     word = "Unknown" if ready is None else "Ready" if ready.get("status") == "True" else "NotReady"
     return f"{word},SchedulingDisabled" if obj.get("spec", {}).get("unschedulable") else word
 
 
-def _roles(obj: Obj, _: float) -> str:
+def _roles_cell(obj: Obj, _: float) -> str:
     labels = obj["metadata"].get("labels") or {}
     roles = {key.removeprefix(_ROLE) for key in labels if key.startswith(_ROLE)}
     return ",".join(sorted((roles | {labels.get("kubernetes.io/role", "")}) - {""})) or NONE
 
 
-def _address(kind: str) -> Cell:
+def _address_cell(kind: str) -> Cell:
     def cell(obj: Obj, _: float) -> str:
         addresses = obj.get("status", {}).get("addresses") or ()
         return next((a.get("address") for a in addresses if a.get("type") == kind), None) or NONE
@@ -166,14 +171,14 @@ ROWS = (
     Resource(
         kinds.NODE,
         NodeStrategy(),
-        columns(
+        build_columns(
             "Name",
-            ("Status", _state),
-            ("Roles", _roles),
+            ("Status", _status_cell),
+            ("Roles", _roles_cell),
             "Age",
             ("Version", "status.nodeInfo.kubeletVersion", ""),
-            ("Internal-IP+", _address("InternalIP")),
-            ("External-IP+", _address("ExternalIP")),
+            ("Internal-IP+", _address_cell("InternalIP")),
+            ("External-IP+", _address_cell("ExternalIP")),
             ("OS-Image+", "status.nodeInfo.osImage", UNKNOWN),
             ("Kernel-Version+", "status.nodeInfo.kernelVersion", UNKNOWN),
             ("Container-Runtime+", "status.nodeInfo.containerRuntimeVersion", UNKNOWN),

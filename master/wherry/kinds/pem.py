@@ -8,20 +8,20 @@ certificate, so it is imported by the first function that needs it. Source: cert
 from collections.abc import Iterator
 
 from wherry.pki import pem as strict
-from wherry.pki.pem import Block, normalize_key
+from wherry.pki.pem import PemBlock, normalize_key
 
 
-def blocks(data: bytes) -> Iterator[Block]:
+def parse_pem_blocks(data: bytes) -> Iterator[PemBlock]:
     """Yield the PEM blocks in `data`; also indented ones, which stored objects may have."""
-    return strict.blocks(b"\n".join(map(bytes.strip, data.splitlines())))
+    return strict.parse_pem_blocks(b"\n".join(map(bytes.strip, data.splitlines())))
 
 
-def certificates_fault(data: bytes) -> str:
+def certificates_error(data: bytes) -> str:
     """Return why PEM data is no list of valid certificates, or "" if it is one."""
     from cryptography import x509
 
     found = 0
-    for block in blocks(data):
+    for block in parse_pem_blocks(data):
         if block.label != "CERTIFICATE":
             return f'only CERTIFICATE PEM blocks are allowed, found "{block.label}"'
         if block.has_headers:

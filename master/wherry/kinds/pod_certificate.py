@@ -10,9 +10,9 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.times import parse_time
-from wherry.kinds.certificate import check_signer, decode
-from wherry.kinds.columns import Obj, columns
-from wherry.kinds.pem import blocks
+from wherry.kinds.certificate import check_signer, decode_base64
+from wherry.kinds.columns import Obj, build_columns
+from wherry.kinds.pem import parse_pem_blocks
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.conditions import validate_conditions
@@ -37,11 +37,11 @@ def validate_projection(path: str, source: Object) -> list[Cause]:
     """Check a `podCertificate` source of a projected volume."""
     signer, seconds = source.get("signerName", ""), source.get("maxExpirationSeconds", _HOUR_S)
     wrong = check_signer(f"{path}.signerName", signer)
-    wrong += _annotations(f"{path}.userAnnotations", source.get("userAnnotations", {}))
+    wrong += _check_user_annotations(f"{path}.userAnnotations", source.get("userAnnotations", {}))
     if source.get("keyType") not in _KEY_TYPES:
         wrong.append(fields.unsupported(f"{path}.keyType", source.get("keyType", ""), _KEY_TYPES))
-    if not _HOUR_S <= seconds <= _longest_s(signer):
-        bound = f">= {_HOUR_S}" if seconds < _HOUR_S else f"<= {_longest_s(signer)}"
+    if not _HOUR_S <= seconds <= _max_expiration_s(signer):
+        bound = f">= {_HOUR_S}" if seconds < _HOUR_S else f"<= {_max_expiration_s(signer)}"
         detail = f"if provided, maxExpirationSeconds must be {bound}"
         wrong.append(fields.invalid(f"{path}.maxExpirationSeconds", seconds, detail))
     given = [field for field in PATHS if source.get(field)]
@@ -53,12 +53,12 @@ def validate_projection(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
-def _longest_s(signer: str) -> int:
+def _max_expiration_s(signer: str) -> int:
     of_kubernetes = f".{signer.partition('/')[0]}".endswith(".kubernetes.io")
     return _DAY_S if of_kubernetes else 91 * _DAY_S
 
 
-def _annotations(path: str, annotations: dict[str, str]) -> list[Cause]:
+def _check_user_annotations(path: str, annotations: dict[str, str]) -> list[Cause]:
     detail = 'must be a domain-prefixed key (such as "acme.io/foo")'
     plain = [fields.invalid(path, key, detail) for key in annotations if "/" not in key]
     return names.check_annotations(path, annotations) + plain
@@ -81,42 +81,46 @@ class PodCertificateRequestStrategy(Strategy):
         signer, seconds = spec.get("signerName", ""), spec["maxExpirationSeconds"]
         wrong = check_signer("spec.signerName", signer)
         notes = "unverifiedUserAnnotations"
-        wrong += _annotations(f"spec.{notes}", spec.get(notes, {}))
+        wrong += _check_user_annotations(f"spec.{notes}", spec.get(notes, {}))
         for what in ("pod", "serviceAccount", "node"):
             name, uid = spec.get(f"{what}Name", ""), spec.get(f"{what}UID", "")
-            wrong += names.check(f"spec.{what}Name", name, names.dns1123_subdomain)
+            wrong += names.check(f"spec.{what}Name", name, names.dns1123_subdomain_errors)
             if not uid:
                 wrong.append(fields.invalid(f"spec.{what}UID", uid, "must not be empty"))
             elif len(uid) > _MAX_UID:
                 wrong.append(fields.too_long(f"spec.{what}UID", _MAX_UID))
-        if not _HOUR_S <= seconds <= _longest_s(signer):
-            detail = f"must be in the range [{_HOUR_S}, {_longest_s(signer)}]"
+        if not _HOUR_S <= seconds <= _max_expiration_s(signer):
+            detail = f"must be in the range [{_HOUR_S}, {_max_expiration_s(signer)}]"
             wrong.append(fields.invalid("spec.maxExpirationSeconds", seconds, detail))
-        return wrong + _key(spec)
+        return wrong + _check_public_key(spec)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Let a request be issued, denied or failed once; a certificate must match the request."""
         status = {key: value for key, value in new.get("status", {}).items() if value}
-        if wrong := _conditions(status.get("conditions", [])):
+        if wrong := _check_conditions(status.get("conditions", [])):
             return wrong
-        if _answer(old) or not _answer(new):
+        if _first_condition_type(old) or not _first_condition_type(new):
             detail = (
                 "immutable after PodCertificateRequest is issued, denied, or failed"
-                if _answer(old)
+                if _first_condition_type(old)
                 else 'status is immutable unless transitioning to "Issued", "Denied", or "Failed"'
             )
             same = status == {key: value for key, value in old.get("status", {}).items() if value}
-            return [] if same else [fields.invalid_whole("status", detail)]
-        if _answer(new) == "Issued":
-            return _issued(status, old["spec"])
+            return [] if same else [fields.invalid_without_value("status", detail)]
+        if _first_condition_type(new) == "Issued":
+            return _check_issued_certificate(status, old["spec"])
         detail = (
             "non-condition status fields must be empty when denying or failing the "
             "PodCertificateRequest"
         )
-        return [] if status.keys() == {"conditions"} else [fields.invalid_whole("status", detail)]
+        return (
+            []
+            if status.keys() == {"conditions"}
+            else [fields.invalid_without_value("status", detail)]
+        )
 
 
-def _key(spec: Object) -> list[Cause]:
+def _check_public_key(spec: Object) -> list[Cause]:
     from wherry.pki.pod import requested_key
 
     given = [f for f in ("stubPKCS10Request", "pkixPublicKey", "proofOfPossession") if spec.get(f)]
@@ -124,17 +128,17 @@ def _key(spec: Object) -> list[Cause]:
         detail = (
             "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set"
         )
-        return [fields.invalid_whole("spec", detail)]
+        return [fields.invalid_without_value("spec", detail)]
     try:
-        if long := [field for field in given if len(decode(spec[field])) > _MAX_KEY_BYTES]:
+        if long := [field for field in given if len(decode_base64(spec[field])) > _MAX_KEY_BYTES]:
             return [fields.too_long(f"spec.{long[0]}", _MAX_KEY_BYTES)]
         requested_key(spec)
     except ValueError as error:
-        return [fields.invalid_whole(f"spec.{given[0]}", str(error))]
+        return [fields.invalid_without_value(f"spec.{given[0]}", str(error))]
     return []
 
 
-def _conditions(conditions: list[Object]) -> list[Cause]:
+def _check_conditions(conditions: list[Object]) -> list[Cause]:
     wrong = []
     for index, condition in enumerate(conditions):
         at, type_ = f"status.conditions.[{index}]", condition.get("type", "")
@@ -148,13 +152,13 @@ def _conditions(conditions: list[Object]) -> list[Cause]:
     return wrong + validate_conditions("status.conditions", conditions)
 
 
-def _issued(status: Object, spec: Object) -> list[Cause]:
+def _check_issued_certificate(status: Object, spec: Object) -> list[Cause]:
     from wherry.pki.pod import leaf_validity, requested_key
 
     chain = status.get("certificateChain", "")
     if len(chain) > _MAX_CHAIN_BYTES:
         return [fields.too_long(_CHAIN, _MAX_CHAIN_BYTES)]
-    found = list(blocks(chain.encode()))
+    found = list(parse_pem_blocks(chain.encode()))
     if any(block.label != "CERTIFICATE" for block in found):
         detail = "issued certificate chain must consist entirely of CERTIFICATE PEM blocks"
         return [fields.invalid(_CHAIN, "<value omitted>", detail)]
@@ -162,10 +166,10 @@ def _issued(status: Object, spec: Object) -> list[Cause]:
         begin, end = leaf_validity([block.content for block in found], requested_key(spec))
     except ValueError as error:
         return [fields.invalid(_CHAIN, chain, str(error))]
-    return _times(status, begin, end, spec["maxExpirationSeconds"])
+    return _check_validity_times(status, begin, end, spec["maxExpirationSeconds"])
 
 
-def _times(status: Object, begin: float, end: float, most_s: int) -> list[Cause]:
+def _check_validity_times(status: Object, begin: float, end: float, most_s: int) -> list[Cause]:
     wrong = []
     for field, encoded in (("notBefore", begin), ("notAfter", end)):
         if field not in status:
@@ -188,7 +192,7 @@ def _times(status: Object, begin: float, end: float, most_s: int) -> list[Cause]
     return wrong
 
 
-def _answer(obj: Obj) -> str:
+def _first_condition_type(obj: Obj) -> str:
     return next((c["type"] for c in obj.get("status", {}).get("conditions", ())), "")
 
 
@@ -196,13 +200,13 @@ ROWS = (
     Resource(
         kinds.POD_CERTIFICATE_REQUEST,
         PodCertificateRequestStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("PodName", "spec.podName", ""),
             ("ServiceAccountName", "spec.serviceAccountName", ""),
             ("NodeName", "spec.nodeName", ""),
             ("SignerName", "spec.signerName", ""),
-            ("State", lambda obj, _: _answer(obj) or "Pending"),
+            ("State", lambda obj, _: _first_condition_type(obj) or "Pending"),
         ),
         subresources=(STATUS,),
         field_selectors=("spec.signerName", "spec.podName", "spec.nodeName"),

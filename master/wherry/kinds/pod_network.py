@@ -12,13 +12,20 @@ from ipaddress import ip_network
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, ConfigError
 from wherry.api.families import IpNetwork, parse_ranges
-from wherry.kinds.columns import NONE, columns
+from wherry.kinds.columns import NONE, build_columns
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_port, parse_ip
-from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, Rules, at_most, one_of
+from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, RuleTable, at_most, one_of
 from wherry.kinds.schema.definitions import TIME
-from wherry.kinds.schema.own import boolean, integer, own_schema, record, reference, string
+from wherry.kinds.schema.own import (
+    boolean_schema,
+    integer_schema,
+    kind_definitions,
+    object_schema,
+    ref_schema,
+    string_schema,
+)
 from wherry.kinds.strategy import Strategy
 
 _OPTIONS = {
@@ -33,7 +40,7 @@ _SUBNET_LEN = {4: 24, 6: 64}
 _KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
-def network_config(cluster_cidr: str) -> Object:
+def initial_network_config(cluster_cidr: str) -> Object:
     """Return the NetworkConfig fields for a new cluster with the pod CIDRs `cluster_cidr`.
 
     Raises:
@@ -46,7 +53,7 @@ def network_config(cluster_cidr: str) -> Object:
     return {"Network": str(ipv4), **dual}
 
 
-def _network(text: str, version: int) -> IpNetwork | None:
+def _parse_network(text: str, version: int) -> IpNetwork | None:
     try:
         found = ip_network(text)
     except ValueError:
@@ -54,7 +61,7 @@ def _network(text: str, version: int) -> IpNetwork | None:
     return found if found.version == version and "%" not in text else None
 
 
-def _address(version: int, path: str, text: str) -> list[Cause]:
+def _check_address(version: int, path: str, text: str) -> list[Cause]:
     found = parse_ip(text)
     good = found is not None and found.version == version
     return [] if good else [fields.invalid(path, text, f"must be an IPv{version} address")]
@@ -64,9 +71,9 @@ class SubnetLeaseStrategy(Strategy):
     """Validates a SubnetLease. Its name is the subnet, so no two nodes can lease the same one."""
 
     unconditional_update = False
-    rules = Rules(
-        ("PublicIP", REQUIRED, partial(_address, 4)),
-        ("PublicIPv6", partial(_address, 6)),
+    rules = RuleTable(
+        ("PublicIP", REQUIRED, partial(_check_address, 4)),
+        ("PublicIPv6", partial(_check_address, 6)),
         ("BackendType", _BACKEND),
     )
 
@@ -74,7 +81,7 @@ class SubnetLeaseStrategy(Strategy):
     def check_name(name: str, /) -> Sequence[str]:
         """Require the name to spell the subnet as flannel's keys do: `10.244.1.0-24`."""
         parts = zip(name.replace("-", "/").split("&"), (4, 6), strict=False)
-        subnets = [found for text, version in parts if (found := _network(text, version))]
+        subnets = [found for text, version in parts if (found := _parse_network(text, version))]
         if name == "&".join(map(str, subnets)).replace("/", "-"):
             return ()
         return [
@@ -83,7 +90,7 @@ class SubnetLeaseStrategy(Strategy):
         ]
 
 
-def _range(version: int, _: str, config: Object) -> list[Cause]:
+def _check_pod_network(version: int, _: str, config: Object) -> list[Cause]:
     """Check a NetworkConfig's pod network of one IP version, and its division into subnets."""
     prefix = _PREFIX[version]
     text = config.get(f"{prefix}Network")
@@ -91,7 +98,7 @@ def _range(version: int, _: str, config: Object) -> list[Cause]:
         return [fields.forbidden(f, "needs EnableIPv6") for f in config if f.startswith(prefix)]
     if not text:
         return [fields.required(f"{prefix}Network")]
-    network = _network(text, version)
+    network = _parse_network(text, version)
     if network is None:
         detail = f"must be an IPv{version} network in CIDR form"
         return [fields.invalid(f"{prefix}Network", text, detail)]
@@ -99,13 +106,13 @@ def _range(version: int, _: str, config: Object) -> list[Cause]:
     if not network.prefixlen < length <= most:
         detail = f"must be larger than the network's {network.prefixlen} and at most {most}"
         return [fields.invalid(f"{prefix}SubnetLen", length, detail)]
-    return _bounds(config, network, length)
+    return _check_subnet_bounds(config, network, length)
 
 
-def _bounds(config: Object, network: IpNetwork, length: int) -> list[Cause]:
+def _check_subnet_bounds(config: Object, network: IpNetwork, length: int) -> list[Cause]:
     prefix, lowest = _PREFIX[network.version], 0
     for field in filter(config.get, (f"{prefix}SubnetMin", f"{prefix}SubnetMax")):
-        subnet = _network(f"{config[field]}/{length}", network.version)
+        subnet = _parse_network(f"{config[field]}/{length}", network.version)
         if subnet is None or subnet[0] not in network:
             detail = f"must be the first address of a /{length} in {network}"
             return [fields.invalid(field, config[field], detail)]
@@ -115,16 +122,16 @@ def _bounds(config: Object, network: IpNetwork, length: int) -> list[Cause]:
     return []
 
 
-def _refused(why: str) -> Check:
+def _forbidden_check(why: str) -> Check:
     return lambda path, _: [fields.forbidden(path, why)]
 
 
-def _key(path: str, text: str) -> list[Cause]:
+def _check_wireguard_key(path: str, text: str) -> list[Cause]:
     detail = "must be 32 bytes in base64, as 'wg genpsk' prints them"
     return [] if _KEY.fullmatch(text) else [fields.invalid(path, "<secret>", detail)]
 
 
-def _by_families(_: str, config: Object) -> list[Cause]:
+def _check_ip_families(_: str, config: Object) -> list[Cause]:
     backend, dual = config["Backend"], config.get("EnableIPv6")
     wrong = []
     if not config.get("EnableIPv4", True):
@@ -142,25 +149,28 @@ def _by_families(_: str, config: Object) -> list[Cause]:
 class NetworkConfigStrategy(Strategy):
     """Defaults and validates the cluster's one NetworkConfig, which is flannel's net-conf.json."""
 
-    rules = Rules(
-        ("", partial(_range, 4)),
-        ("", partial(_range, 6)),
-        ("EnableNFTables?", _refused("the overlay uses iptables, which works beside nftables")),
+    rules = RuleTable(
+        ("", partial(_check_pod_network, 4)),
+        ("", partial(_check_pod_network, 6)),
+        (
+            "EnableNFTables?",
+            _forbidden_check("the overlay uses iptables, which works beside nftables"),
+        ),
         ("Backend.Type", _BACKEND),
         ("Backend.VNI", NOT_NEGATIVE),
         ("Backend.Port?", check_port),
         ("Backend.ListenPort", check_port),
         ("Backend.ListenPortV6", check_port),
-        ("Backend.PSK?", _key),
+        ("Backend.PSK?", _check_wireguard_key),
         ("Backend.Mode?", one_of("separate")),
         (
             "Backend.PersistentKeepaliveInterval",
             NOT_NEGATIVE,
             at_most(65535, "must be at most 65535"),
         ),
-        ("Backend.MacPrefix?", _refused("is an option for Windows")),
-        ("Backend.Name?", _refused("is an option for Windows")),
-        ("", _by_families),
+        ("Backend.MacPrefix?", _forbidden_check("is an option for Windows")),
+        ("Backend.Name?", _forbidden_check("is an option for Windows")),
+        ("", _check_ip_families),
     )
     fixed = ("IPv6Network", "IPv6SubnetLen")
 
@@ -171,7 +181,7 @@ class NetworkConfigStrategy(Strategy):
         four.
         """
         for version, prefix in _PREFIX.items():
-            network = _network(obj.get(f"{prefix}Network", ""), version)
+            network = _parse_network(obj.get(f"{prefix}Network", ""), version)
             if network is not None and not obj.get(f"{prefix}SubnetLen"):
                 obj[f"{prefix}SubnetLen"] = max(_SUBNET_LEN[version], network.prefixlen + 2)
         backend = obj.setdefault("Backend", {})
@@ -196,64 +206,64 @@ class NetworkConfigStrategy(Strategy):
 
 
 _BACKEND_DATA, _NETWORK_BACKEND = "io.wherry.v1.BackendData", "io.wherry.v1.NetworkBackend"
-_LEASE_SCHEMA = own_schema(
+_LEASE_SCHEMA = kind_definitions(
     kinds.SUBNET_LEASE,
     "A pod subnet leased to a node; the name is the subnet with '-' for '/'.",
     {
-        "PublicIP": string("The node's address on the underlay."),
-        "PublicIPv6": string("The node's IPv6 address on the underlay."),
-        "BackendType": string("vxlan, host-gw or wireguard."),
-        "BackendData": reference(_BACKEND_DATA, "What peers need to reach the node."),
-        "BackendV6Data": reference(_BACKEND_DATA, "What peers need to reach the node over IPv6."),
-        "Expiration": reference(TIME, "When the lease ends unless it is renewed."),
-        "node": string("The name of the node."),
+        "PublicIP": string_schema("The node's address on the underlay."),
+        "PublicIPv6": string_schema("The node's IPv6 address on the underlay."),
+        "BackendType": string_schema("vxlan, host-gw or wireguard."),
+        "BackendData": ref_schema(_BACKEND_DATA, "What peers need to reach the node."),
+        "BackendV6Data": ref_schema(_BACKEND_DATA, "What peers need to reach the node over IPv6."),
+        "Expiration": ref_schema(TIME, "When the lease ends unless it is renewed."),
+        "node": string_schema("The name of the node."),
     },
 ) | {
-    _BACKEND_DATA: record(
+    _BACKEND_DATA: object_schema(
         "Data of the vxlan or the wireguard backend.",
         {
-            "VNI": integer("VXLAN network identifier."),
-            "VtepMAC": string("MAC address of the node's VXLAN device."),
-            "PublicKey": string("The node's WireGuard key."),
-            "Port": integer("The node's WireGuard port."),
+            "VNI": integer_schema("VXLAN network identifier."),
+            "VtepMAC": string_schema("MAC address of the node's VXLAN device."),
+            "PublicKey": string_schema("The node's WireGuard key."),
+            "Port": integer_schema("The node's WireGuard port."),
         },
     )
 }
-_CONFIG_SCHEMA = own_schema(
+_CONFIG_SCHEMA = kind_definitions(
     kinds.NETWORK_CONFIG,
     "The overlay network's configuration; there is one object, named config.",
     {
-        "Network": string("CIDR of the whole pod network."),
-        "SubnetLen": integer("Prefix length of a node's subnet."),
-        "SubnetMin": string("The first subnet that may be leased."),
-        "SubnetMax": string("The last subnet that may be leased."),
-        "EnableIPv4": boolean("Must not be false."),
-        "EnableIPv6": boolean("Dual stack; cannot be changed."),
-        "IPv6Network": string("CIDR of the pods' IPv6 addresses."),
-        "IPv6SubnetLen": integer("Prefix length of a node's IPv6 subnet."),
-        "IPv6SubnetMin": string("The first IPv6 subnet that may be leased."),
-        "IPv6SubnetMax": string("The last IPv6 subnet that may be leased."),
-        "EnableNFTables": boolean("Must not be true."),
-        "Backend": reference(_NETWORK_BACKEND, "How packets travel between nodes."),
+        "Network": string_schema("CIDR of the whole pod network."),
+        "SubnetLen": integer_schema("Prefix length of a node's subnet."),
+        "SubnetMin": string_schema("The first subnet that may be leased."),
+        "SubnetMax": string_schema("The last subnet that may be leased."),
+        "EnableIPv4": boolean_schema("Must not be false."),
+        "EnableIPv6": boolean_schema("Dual stack; cannot be changed."),
+        "IPv6Network": string_schema("CIDR of the pods' IPv6 addresses."),
+        "IPv6SubnetLen": integer_schema("Prefix length of a node's IPv6 subnet."),
+        "IPv6SubnetMin": string_schema("The first IPv6 subnet that may be leased."),
+        "IPv6SubnetMax": string_schema("The last IPv6 subnet that may be leased."),
+        "EnableNFTables": boolean_schema("Must not be true."),
+        "Backend": ref_schema(_NETWORK_BACKEND, "How packets travel between nodes."),
     },
 ) | {
-    _NETWORK_BACKEND: record(
+    _NETWORK_BACKEND: object_schema(
         "Backend and its options.",
         {
-            "Type": string("vxlan, host-gw or wireguard."),
-            "VNI": integer("VXLAN network identifier."),
-            "Port": integer("UDP port of VXLAN packets."),
-            "MTU": integer("MTU of the underlay; 0 takes the interface's."),
-            "DirectRouting": boolean("Route directly where nodes share a link."),
-            "GBP": boolean("Group based policy."),
-            "Learning": boolean("Learn MAC addresses from traffic."),
-            "MacPrefix": string("For Windows; refused."),
-            "Name": string("For Windows; refused."),
-            "PSK": string("WireGuard's preshared key."),
-            "ListenPort": integer("WireGuard's UDP port; 51820 by default."),
-            "ListenPortV6": integer("WireGuard's UDP port for IPv6; 51821 by default."),
-            "Mode": string("separate: a WireGuard device for each family."),
-            "PersistentKeepaliveInterval": integer("Seconds; 0 sends no keepalives."),
+            "Type": string_schema("vxlan, host-gw or wireguard."),
+            "VNI": integer_schema("VXLAN network identifier."),
+            "Port": integer_schema("UDP port of VXLAN packets."),
+            "MTU": integer_schema("MTU of the underlay; 0 takes the interface's."),
+            "DirectRouting": boolean_schema("Route directly where nodes share a link."),
+            "GBP": boolean_schema("Group based policy."),
+            "Learning": boolean_schema("Learn MAC addresses from traffic."),
+            "MacPrefix": string_schema("For Windows; refused."),
+            "Name": string_schema("For Windows; refused."),
+            "PSK": string_schema("WireGuard's preshared key."),
+            "ListenPort": integer_schema("WireGuard's UDP port; 51820 by default."),
+            "ListenPortV6": integer_schema("WireGuard's UDP port for IPv6; 51821 by default."),
+            "Mode": string_schema("separate: a WireGuard device for each family."),
+            "PersistentKeepaliveInterval": integer_schema("Seconds; 0 sends no keepalives."),
         },
     )
 }
@@ -262,7 +272,7 @@ ROWS = (
     Resource(
         kinds.SUBNET_LEASE,
         SubnetLeaseStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Node", "node", NONE),
             ("Public-IP", "PublicIP", NONE),
@@ -278,7 +288,7 @@ ROWS = (
     Resource(
         kinds.NETWORK_CONFIG,
         NetworkConfigStrategy(),
-        columns("Name", ("Network", "Network", ""), ("Backend", "Backend.Type", ""), "Age"),
+        build_columns("Name", ("Network", "Network", ""), ("Backend", "Backend.Type", ""), "Age"),
         storage_prefix="/coreos.com/network/",
         schema=_CONFIG_SCHEMA,
         effect="overlay",

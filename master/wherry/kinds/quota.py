@@ -8,17 +8,17 @@ from typing import Any, Final
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import Cell, Obj, columns
+from wherry.kinds.columns import Cell, Obj, build_columns
 from wherry.kinds.pod.resources import (
     STANDARD,
     check_container_resource,
     check_resource_name,
-    check_whole,
+    check_whole_number,
     may_overcommit,
 )
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import amount_of, quantities
+from wherry.kinds.rules.formats import parse_quantities, quantity_value
 from wherry.kinds.strategy import Strategy
 
 Parsed = dict[str, dict[str, Fraction]]
@@ -64,10 +64,10 @@ class ResourceQuotaStrategy(Strategy):
     def validate(self, obj: Object) -> list[Cause]:
         """Check a ResourceQuota's `hard` limits, `scopes` and `scopeSelector`."""
         spec = obj["spec"]
-        wrong = _hard("spec.hard", spec.get("hard", {}))
-        wrong += _scopes("spec.scopes", spec.get("scopes", []), spec.get("hard", {}))
+        wrong = _check_hard_limits("spec.hard", spec.get("hard", {}))
+        wrong += _check_scopes("spec.scopes", spec.get("scopes", []), spec.get("hard", {}))
         if "scopeSelector" in spec:
-            wrong += _selector("spec.scopeSelector.matchExpressions", spec)
+            wrong += _check_scope_selector("spec.scopeSelector.matchExpressions", spec)
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
@@ -80,12 +80,12 @@ class ResourceQuotaStrategy(Strategy):
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
         """Check the resource names and amounts in `status.hard` and `status.used`."""
         status = new.get("status", {})
-        return _hard("status.hard", status.get("hard", {})) + _hard(
+        return _check_hard_limits("status.hard", status.get("hard", {})) + _check_hard_limits(
             "status.used", status.get("used", {})
         )
 
 
-def _hard(path: str, hard: Object) -> list[Cause]:
+def _check_hard_limits(path: str, hard: Object) -> list[Cause]:
     wrong: list[Cause] = []
     for name in hard:
         at = f"{path}[{name}]"
@@ -93,12 +93,12 @@ def _hard(path: str, hard: Object) -> list[Cause]:
         if "/" not in name and name not in _QUOTA and ".hugepages-" not in name:
             bad.append(fields.invalid(at, name, "must be a standard resource for quota"))
         wrong += bad
-    for name, amount in quantities(path, hard, wrong).items():
-        wrong += check_whole(f"{path}[{name}]", name, hard[name], amount)
+    for name, amount in parse_quantities(path, hard, wrong).items():
+        wrong += check_whole_number(f"{path}[{name}]", name, hard[name], amount)
     return wrong
 
 
-def _fits(scope: str, name: str) -> bool:
+def _scope_allows_resource(scope: str, name: str) -> bool:
     """Tell whether a ResourceQuota with this scope may limit this resource."""
     if name not in STANDARD:
         return True  # Names that are not standard are not checked.
@@ -109,43 +109,49 @@ def _fits(scope: str, name: str) -> bool:
     return scope not in _SCOPES or name in _OF_PODS
 
 
-def _misfits(path: str, scope: str, hard: Object, shown: Any) -> list[Cause]:
+def _check_scope_resources(path: str, scope: str, hard: Object, shown: Any) -> list[Cause]:
     detail = "unsupported scope applied to resource"
-    return [fields.invalid(path, shown, detail) for name in sorted(hard) if not _fits(scope, name)]
+    return [
+        fields.invalid(path, shown, detail)
+        for name in sorted(hard)
+        if not _scope_allows_resource(scope, name)
+    ]
 
 
-def _opposed(path: str, given: set[str], shown: Any) -> list[Cause]:
+def _check_conflicting_scopes(path: str, given: set[str], shown: Any) -> list[Cause]:
     return [
         fields.invalid(path, shown, "conflicting scopes") for pair in _OPPOSITES if pair <= given
     ]
 
 
-def _scopes(path: str, scopes: list[str], hard: Object) -> list[Cause]:
+def _check_scopes(path: str, scopes: list[str], hard: Object) -> list[Cause]:
     wrong: list[Cause] = []
     for scope in scopes:
         if scope not in _SCOPES:
             wrong.append(fields.invalid(path, scopes, "unsupported scope"))
-        wrong += _misfits(path, scope, hard, scopes)
-    return wrong + _opposed(path, set(scopes), scopes)
+        wrong += _check_scope_resources(path, scope, hard, scopes)
+    return wrong + _check_conflicting_scopes(path, set(scopes), scopes)
 
 
-def _selector(path: str, spec: Object) -> list[Cause]:
+def _check_scope_selector(path: str, spec: Object) -> list[Cause]:
     """Check a ResourceQuota's `scopeSelector`; as in Kubernetes, error paths have no index."""
     selector = spec["scopeSelector"]
     found = selector.get("matchExpressions", [])
     wrong: list[Cause] = []
     for each in found:
-        wrong += _scope_expression(path, each, spec.get("hard", {}), selector)
-    return wrong + _opposed(path, {each.get("scopeName", "") for each in found}, spec.get("scopes"))
+        wrong += _check_scope_expression(path, each, spec.get("hard", {}), selector)
+    return wrong + _check_conflicting_scopes(
+        path, {each.get("scopeName", "") for each in found}, spec.get("scopes")
+    )
 
 
-def _scope_expression(path: str, each: Object, hard: Object, selector: Object) -> list[Cause]:
+def _check_scope_expression(path: str, each: Object, hard: Object, selector: Object) -> list[Cause]:
     scope, operator = each.get("scopeName", ""), each.get("operator", "")
     values = each.get("values", [])
     wrong: list[Cause] = []
     if scope not in _SCOPES:
         wrong.append(fields.invalid(f"{path}.scopeName", scope, "unsupported scope"))
-    wrong += _misfits(path, scope, hard, selector)
+    wrong += _check_scope_resources(path, scope, hard, selector)
     if scope in _ONLY_EXIST and operator != "Exists":
         detail = (
             "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, "
@@ -200,13 +206,13 @@ class LimitRangeStrategy(Strategy):
             if kind in seen:
                 wrong.append(fields.duplicate(f"spec.limits[{index}].type", kind))
             seen.add(kind)
-            wrong += _limit(f"spec.limits[{index}]", item)
+            wrong += _check_limit_item(f"spec.limits[{index}]", item)
         return wrong
 
 
-def _limit(path: str, item: Object) -> list[Cause]:
+def _check_limit_item(path: str, item: Object) -> list[Cause]:
     kind = item.get("type", "")
-    wrong = names.check(f"{path}.type", kind, names.qualified_name)
+    wrong = names.check(f"{path}.type", kind, names.qualified_name_errors)
     if not wrong and "/" not in kind and kind not in _LIMIT_TYPES:
         detail = "must be a standard limit type or fully qualified"
         wrong.append(fields.invalid(f"{path}.type", kind, detail))
@@ -223,13 +229,13 @@ def _limit(path: str, item: Object) -> list[Cause]:
     if kind == "PersistentVolumeClaim" and "storage" not in bounded:
         detail = "either minimum or maximum storage value is required, but neither was provided"
         wrong.append(fields.required(f"{path}.limits", detail))
-    return wrong + _bounds(path, item)
+    return wrong + _check_limit_bounds(path, item)
 
 
-def _bounds(path: str, item: Object) -> list[Cause]:
+def _check_limit_bounds(path: str, item: Object) -> list[Cause]:
     wrong: list[Cause] = []
     parsed: Parsed = {
-        kind: {name: amount_of(shown) for name, shown in item.get(kind, {}).items()}
+        kind: {name: quantity_value(shown) for name, shown in item.get(kind, {}).items()}
         for kind in _KINDS
     }
     if item.get("type") == "Pod":  # refused as such
@@ -243,7 +249,7 @@ def _bounds(path: str, item: Object) -> list[Cause]:
                 bound = low if low == "min" else high
                 shown = item[bound if where == "default" else where][name]  # as upstream shows it
                 wrong.append(fields.invalid(f"{path}.{where}[{name}]", shown, text))
-        wrong += _ratio(f"{path}.maxLimitRequestRatio[{name}]", name, item, parsed)
+        wrong += _check_limit_ratio(f"{path}.maxLimitRequestRatio[{name}]", name, item, parsed)
         given, asked = parsed["default"].get(name), parsed["defaultRequest"].get(name)
         if not may_overcommit(name) and None not in (given, asked) and given != asked:
             shown = item["defaultRequest"][name]
@@ -255,7 +261,7 @@ def _bounds(path: str, item: Object) -> list[Cause]:
     return wrong
 
 
-def _ratio(path: str, name: str, item: Object, parsed: Parsed) -> list[Cause]:
+def _check_limit_ratio(path: str, name: str, item: Object, parsed: Parsed) -> list[Cause]:
     ratio = parsed["maxLimitRequestRatio"].get(name)
     if ratio is None:
         return []
@@ -295,7 +301,7 @@ _PAIRS = (
 )
 
 
-def _used(*, limits: bool) -> Cell:
+def _usage_cell(*, limits: bool) -> Cell:
     def cell(obj: Obj, _: float) -> str:
         status = obj.get("status", {})
         hard, used = status.get("hard") or {}, status.get("used") or {}
@@ -318,7 +324,12 @@ ROWS = (
     Resource(
         kinds.RESOURCE_QUOTA,
         ResourceQuotaStrategy(),
-        columns("Name", ("Request", _used(limits=False)), ("Limit", _used(limits=True)), "Age"),
+        build_columns(
+            "Name",
+            ("Request", _usage_cell(limits=False)),
+            ("Limit", _usage_cell(limits=True)),
+            "Age",
+        ),
         short_names=("quota",),
         subresources=(STATUS,),
         returns_deleted=True,

@@ -5,7 +5,7 @@ Source: kubernetes rbac `ValidateRole` and `ValidateRoleBinding`.
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import Cell, Obj, columns
+from wherry.kinds.columns import Cell, Obj, build_columns
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
@@ -17,7 +17,7 @@ from wherry.kinds.rules.table import (
     TEXT,
     Required,
     Row,
-    Rules,
+    RuleTable,
     one_of,
 )
 from wherry.kinds.strategy import Strategy
@@ -26,7 +26,7 @@ _GROUP = "rbac.authorization.k8s.io"
 _NAMED = ("Group", "User")
 
 
-def _urls(path: str, rule: Object) -> list[Cause]:
+def _check_rule_targets(path: str, rule: Object) -> list[Cause]:
     urls, at = rule.get("nonResourceURLs"), f"{path}.nonResourceURLs"
     if not urls:
         return _RESOURCES(path, rule)
@@ -36,18 +36,18 @@ def _urls(path: str, rule: Object) -> list[Cause]:
     return [fields.invalid(at, urls, detail)]
 
 
-def _no_urls(path: str, urls: list[str]) -> list[Cause]:
+def _forbid_non_resource_urls(path: str, urls: list[str]) -> list[Cause]:
     return [fields.invalid(path, urls, "namespaced rules cannot apply to non-resource URLs")]
 
 
-_RESOURCES = Rules(
+_RESOURCES = RuleTable(
     ("apiGroups", Required("resource rules must supply at least one api group")),
     ("resources", Required("resource rules must supply at least one resource")),
 )
 _VERBS = ("rules[].verbs", Required("verbs must contain at least one value"))
 
 
-def _selector(path: str, selector: Object) -> list[Cause]:
+def _check_aggregation_selector(path: str, selector: Object) -> list[Cause]:
     wrong = validate_label_selector(path, selector)
     return wrong and [*wrong, fields.invalid(path, None, "invalid label selector.")]
 
@@ -56,17 +56,21 @@ class RoleStrategy(Strategy):
     """Validates an RBAC Role, whose rules may not name `nonResourceURLs`."""
 
     create_on_update = True
-    check_name = staticmethod(names.path_segment)
-    rules = Rules(_VERBS, ("rules[].nonResourceURLs?", _no_urls), ("rules[]", _urls))
+    check_name = staticmethod(names.path_segment_errors)
+    rules = RuleTable(
+        _VERBS,
+        ("rules[].nonResourceURLs?", _forbid_non_resource_urls),
+        ("rules[]", _check_rule_targets),
+    )
 
 
 class ClusterRoleStrategy(RoleStrategy):
     """Validates an RBAC ClusterRole, which may have `nonResourceURLs` and `aggregationRule`."""
 
-    rules = Rules(
+    rules = RuleTable(
         _VERBS,
-        ("rules[]", _urls),
-        ("aggregationRule.clusterRoleSelectors[]", _selector),
+        ("rules[]", _check_rule_targets),
+        ("aggregationRule.clusterRoleSelectors[]", _check_aggregation_selector),
         (
             "aggregationRule.clusterRoleSelectors",
             Required("at least one clusterRoleSelector required if aggregationRule is non-nil"),
@@ -74,14 +78,14 @@ class ClusterRoleStrategy(RoleStrategy):
     )
 
 
-def _groups(obj: Object) -> None:
+def _default_api_groups(obj: Object) -> None:
     ref = obj.setdefault("roleRef", {})
     for each in (ref, *(s for s in obj.get("subjects", ()) if s.get("kind") in _NAMED)):
         if not each.get("apiGroup"):
             each["apiGroup"] = _GROUP
 
 
-def _bound_to(*roles: str) -> tuple[Row, ...]:
+def _role_ref_rules(*roles: str) -> tuple[Row, ...]:
     return (
         ("roleRef.apiGroup", one_of(_GROUP)),
         ("roleRef.kind", TEXT, one_of(*roles)),
@@ -89,7 +93,7 @@ def _bound_to(*roles: str) -> tuple[Row, ...]:
     )
 
 
-def _subject(path: str, subject: Object) -> list[Cause]:
+def _check_subject(path: str, subject: Object) -> list[Cause]:
     kind = subject.get("kind", "")
     if kind == "ServiceAccount":
         return _ACCOUNT(path, subject)
@@ -101,11 +105,11 @@ def _subject(path: str, subject: Object) -> list[Cause]:
     )
 
 
-_ACCOUNT = Rules(("name?", SUBDOMAIN), ("apiGroup?", one_of("")))
-_NAMED_SUBJECT = Rules(("apiGroup", TEXT, one_of(_GROUP)))
+_ACCOUNT = RuleTable(("name?", SUBDOMAIN), ("apiGroup?", one_of("")))
+_NAMED_SUBJECT = RuleTable(("apiGroup", TEXT, one_of(_GROUP)))
 
 
-def _placed(path: str, subject: Object) -> list[Cause]:
+def _require_subject_namespace(path: str, subject: Object) -> list[Cause]:
     if subject.get("kind") != "ServiceAccount" or subject.get("namespace"):
         return []
     return [fields.required(f"{path}.namespace")]
@@ -115,10 +119,12 @@ class RoleBindingStrategy(Strategy):
     """Defaults and validates a RoleBinding, whose `roleRef` is immutable."""
 
     create_on_update = True
-    check_name = staticmethod(names.path_segment)
-    defaults = Defaults(then=_groups)
-    rules = Rules(
-        *_bound_to("Role", "ClusterRole"), ("subjects[].name", REQUIRED), ("subjects[]", _subject)
+    check_name = staticmethod(names.path_segment_errors)
+    defaults = Defaults(then=_default_api_groups)
+    rules = RuleTable(
+        *_role_ref_rules("Role", "ClusterRole"),
+        ("subjects[].name", REQUIRED),
+        ("subjects[]", _check_subject),
     )
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
@@ -131,19 +137,19 @@ class RoleBindingStrategy(Strategy):
 class ClusterRoleBindingStrategy(RoleBindingStrategy):
     """Defaults and validates a ClusterRoleBinding, whose `roleRef` must be a ClusterRole."""
 
-    rules = Rules(
-        *_bound_to("ClusterRole"),
+    rules = RuleTable(
+        *_role_ref_rules("ClusterRole"),
         ("subjects[].name", REQUIRED),
-        ("subjects[]", _subject, _placed),
+        ("subjects[]", _check_subject, _require_subject_namespace),
     )
 
 
-def _role(obj: Obj, _: float) -> str:
+def _role_cell(obj: Obj, _: float) -> str:
     role = obj.get("roleRef") or {}
     return f"{role.get('kind', '')}/{role.get('name', '')}"
 
 
-def _subjects(kind: str) -> Cell:
+def _subjects_cell(kind: str) -> Cell:
     def cell(obj: Obj, _: float) -> str:
         found = [s for s in obj.get("subjects") or () if s.get("kind") == kind]
         prefixes = [f"{s.get('namespace', '')}/" if kind == "ServiceAccount" else "" for s in found]
@@ -152,13 +158,13 @@ def _subjects(kind: str) -> Cell:
     return cell
 
 
-_BINDING_COLUMNS = columns(
+_BINDING_COLUMNS = build_columns(
     "Name",
-    ("Role", _role),
+    ("Role", _role_cell),
     "Age",
-    ("Users+", _subjects("User")),
-    ("Groups+", _subjects("Group")),
-    ("ServiceAccounts+", _subjects("ServiceAccount")),
+    ("Users+", _subjects_cell("User")),
+    ("Groups+", _subjects_cell("Group")),
+    ("ServiceAccounts+", _subjects_cell("ServiceAccount")),
 )
 ROWS = (
     Resource(kinds.CLUSTER_ROLE, ClusterRoleStrategy(), effect="RBAC; aggregation controller"),

@@ -61,23 +61,23 @@ class Conversion:
     """The further rules of this version: returns the errors in a new object, given the old one
     (None for a creation). Both are in the stored version."""
 
-    def stored_object(self, obj: Object) -> Object:
+    def to_stored_object(self, obj: Object) -> Object:
         """Convert `obj` from the served kind to the stored kind, with `apiVersion` and `kind`."""
-        return self.to_stored(obj) | _address(self.stored)
+        return self.to_stored(obj) | _type_meta(self.stored)
 
-    def shown_object(self, obj: Object) -> Object:
+    def to_served_object(self, obj: Object) -> Object:
         """Convert `obj` from the stored kind to the served kind, with `apiVersion` and `kind`."""
-        return self.from_stored(obj) | _address(self.kind)
+        return self.from_stored(obj) | _type_meta(self.kind)
 
-    def shown(self, raw: bytes) -> bytes:
+    def to_served_json(self, raw: bytes) -> bytes:
         """Convert the JSON of a stored object to the JSON of the served kind."""
-        return orjson.dumps(self.shown_object(orjson.loads(raw)))
+        return orjson.dumps(self.to_served_object(orjson.loads(raw)))
 
-    def stored_fields(self, selector: str) -> str:
+    def to_stored_selector(self, selector: str) -> str:
         """Rewrite a field selector on the served kind to the field names of the stored kind."""
-        return ",".join(self._stored_field(term) for term in selector.split(","))
+        return ",".join(self._to_stored_term(term) for term in selector.split(","))
 
-    def _stored_field(self, term: str) -> str:
+    def _to_stored_term(self, term: str) -> str:
         for name, stored in self.fields.items():
             rest = term.removeprefix(name)
             if rest != term and rest[:1] in (".", "=", "!"):
@@ -85,7 +85,7 @@ class Conversion:
         return term
 
 
-def _address(kind: Kind) -> Object:
+def _type_meta(kind: Kind) -> Object:
     return {"apiVersion": kind.api_version, "kind": kind.kind}
 
 
@@ -107,7 +107,7 @@ class Resource:
     categories: tuple[str, ...] = ()
     subresources: tuple[Subresource, ...] = ()
     field_selectors: tuple[str, ...] = ()
-    """The fields that a field selector may name, besides those of the metadata; see `selects`."""
+    """The fields that a field selector may name, besides those of the metadata; see `supports_field_selector`."""
     unknown_field_words: str = "field label not supported: {path}"
     """The message for an unsupported field selector, if the kind has selectors of its own."""
     verbs: tuple[str, ...] = ALL_VERBS
@@ -126,7 +126,7 @@ class Resource:
     custom: CustomVersion | None = None
     """The version of a CustomResourceDefinition that this row serves."""
     schema: Mapping[str, Object] = field(default_factory=dict)
-    """The types of a kind that Kubernetes does not have, by name; see `schema.own.own_schema`."""
+    """The types of a kind that Kubernetes does not have, by name; see `schema.own.kind_definitions`."""
     effect: str = ""
     """The components that act on the objects, for docs/kinds.md; "" if they are only stored."""
 
@@ -151,17 +151,17 @@ class Resource:
         """Return this kind's subresource `name`, such as `status`, or None if it has none."""
         return next((s for s in self.subresources if s.name == name), None)
 
-    def key(self, namespace: str, name: str) -> bytes:
+    def storage_key(self, namespace: str, name: str) -> bytes:
         """Return an object's key in the store, such as `/registry/pods/default/web`."""
-        return self.prefix(namespace) + name.encode()
+        return self.key_prefix(namespace) + name.encode()
 
-    def prefix(self, namespace: str = "") -> bytes:
+    def key_prefix(self, namespace: str = "") -> bytes:
         """Return the storage prefix of all objects, or of one namespace's."""
         if self.kind.namespaced and namespace:
             return f"{self.storage_prefix}{namespace}/".encode()
         return self.storage_prefix.encode()
 
-    def selects(self, path: str) -> bool:
+    def supports_field_selector(self, path: str) -> bool:
         """Tell whether a field selector on this kind may name the field at `path`.
 
         A cluster-scoped kind takes `metadata.namespace` only if it has no selectors of its own.
@@ -170,7 +170,7 @@ class Resource:
             return self.kind.namespaced or not (self.field_selectors or self.custom)
         return path == "metadata.name" or path in self.field_selectors
 
-    def unknown_field(self, path: str) -> str:
+    def unknown_field_message(self, path: str) -> str:
         """Return the error message for a field selector on the unsupported field `path`.
 
         Built-in kinds that can be selected only by name and namespace share one wording.
@@ -179,7 +179,7 @@ class Resource:
             return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'
         return self.unknown_field_words.format(path=path)
 
-    def owns(self, key: bytes) -> bool:
+    def owns_key(self, key: bytes) -> bool:
         """Tell whether a store key below this resource's prefix belongs to one of its objects.
 
         `/coreos.com/network/` holds the network's configuration, and below it

@@ -5,7 +5,7 @@ Source: kubernetes core `ValidateService` and `SetDefaults_Service`.
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, Obj, columns, labels_text
+from wherry.kinds.columns import NONE, Obj, build_columns, labels_text
 from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
@@ -16,16 +16,16 @@ from wherry.kinds.rules.formats import (
     check_endpoint_ip,
     check_ip,
     check_no_ip,
+    check_optional_enum,
     check_port,
     check_port_or_name,
-    choice,
-    option,
+    check_required_enum,
 )
 from wherry.kinds.service_address import (
     default_addresses,
-    follow_address,
     is_headless,
-    keep_addresses,
+    keep_cluster_ips,
+    sync_cluster_ips,
     validate_addresses,
     validate_addresses_update,
 )
@@ -45,13 +45,13 @@ _MODE = "service.kubernetes.io/topology-mode"
 _RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 
 
-def _by_type(spec: Object) -> None:
+def _default_by_type(spec: Object) -> None:
     if spec["sessionAffinity"] == "None":
         spec.pop("sessionAffinityConfig", None)
     elif spec["sessionAffinity"] == "ClientIP":
         config = spec.setdefault("sessionAffinityConfig", {})
         config.setdefault("clientIP", {}).setdefault("timeoutSeconds", _AFFINITY_S)
-    if _is_outside(spec):
+    if _is_externally_accessible(spec):
         spec.setdefault("externalTrafficPolicy", "Cluster")
     if spec["type"] == "ExternalName":
         return
@@ -62,13 +62,13 @@ def _by_type(spec: Object) -> None:
     default_addresses(spec)
 
 
-def _is_outside(spec: Object) -> bool:
+def _is_externally_accessible(spec: Object) -> bool:
     """Tell whether the Service can be reached from outside of the cluster."""
     kind = spec.get("type", "ClusterIP")
     return kind in _OUTSIDE or (kind == "ClusterIP" and bool(spec.get("externalIPs")))
 
 
-def _same_target(port: Object) -> None:
+def _default_target_port(port: Object) -> None:
     if port.get("targetPort") in (None, "", 0):
         port["targetPort"] = port.get("port", 0)
 
@@ -77,8 +77,8 @@ _DEFAULTS = Defaults(
     made={
         "spec": Defaults(
             empty={"sessionAffinity": "None", "type": "ClusterIP"},
-            within={"ports": Defaults(empty={"protocol": "TCP"}, then=_same_target)},
-            then=_by_type,
+            within={"ports": Defaults(empty={"protocol": "TCP"}, then=_default_target_port)},
+            then=_default_by_type,
         )
     }
 )
@@ -89,7 +89,7 @@ class ServiceStrategy(Strategy):
 
     create_on_update = True
 
-    check_name = staticmethod(names.dns1123_label)
+    check_name = staticmethod(names.dns1123_label_errors)
 
     def prepare_create(self, obj: Object) -> None:
         obj["status"] = {"loadBalancer": {}}
@@ -98,21 +98,23 @@ class ServiceStrategy(Strategy):
         """Keep cluster IPs and node ports that an update omits; drop those the new `type` forbids."""
         super().prepare_update(new, old)
         spec, was = new.setdefault("spec", {}), old["spec"]
-        follow_address(spec, was)
-        keep_addresses(spec, was)
+        sync_cluster_ips(spec, was)
+        keep_cluster_ips(spec, was)
         if spec.get("type") == "ExternalName" != was.get("type"):
-            _drop_same(spec, was, "clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
-        _node_ports(spec, was)
-        if is_checked(was):
-            if not is_checked(spec):
-                _drop_same(spec, was, "healthCheckNodePort")
+            _drop_unchanged_fields(
+                spec, was, "clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"
+            )
+        _carry_over_node_ports(spec, was)
+        if needs_health_check_node_port(was):
+            if not needs_health_check_node_port(spec):
+                _drop_unchanged_fields(spec, was, "healthCheckNodePort")
             elif not spec.get("healthCheckNodePort") and was.get("healthCheckNodePort"):
                 spec["healthCheckNodePort"] = was["healthCheckNodePort"]
         if was.get("type") == "LoadBalancer" and spec.get("type") != "LoadBalancer":
-            _drop_same(spec, was, *_BALANCER_ONLY)
+            _drop_unchanged_fields(spec, was, *_BALANCER_ONLY)
             new["status"] = {**new.get("status", {}), "loadBalancer": {}}
-        if _is_outside(was) and not _is_outside(spec):
-            _drop_same(spec, was, "externalTrafficPolicy")
+        if _is_externally_accessible(was) and not _is_externally_accessible(spec):
+            _drop_unchanged_fields(spec, was, "externalTrafficPolicy")
 
     def default(self, obj: Object) -> None:
         """Apply the Service's defaults; cluster IPs are allocated later."""
@@ -124,20 +126,20 @@ class ServiceStrategy(Strategy):
         wrong = validate_addresses(spec)
         if _ends_validation(wrong):
             return wrong
-        wrong += _topology(annotations)
-        wrong += _of_type(spec)
+        wrong += _check_topology_annotations(annotations)
+        wrong += _check_type_fields(spec)
         several, taken = len(spec.get("ports", ())) > 1, set[str]()
         for index, port in enumerate(spec.get("ports", ())):
-            wrong += _port(f"spec.ports[{index}]", port, taken, named=several)
+            wrong += _check_service_port(f"spec.ports[{index}]", port, taken, named=several)
         wrong += names.check_labels("spec.selector", spec.get("selector", {}))
-        wrong += choice("spec", spec, "sessionAffinity", _AFFINITIES)
-        wrong += _affinity(spec)
+        wrong += check_required_enum("spec", spec, "sessionAffinity", _AFFINITIES)
+        wrong += _check_session_affinity(spec)
         for index, ip in enumerate(spec.get("externalIPs", ())):
             wrong += check_endpoint_ip(f"spec.externalIPs[{index}]", ip)
-        wrong += choice("spec", spec, "type", _TYPES)
-        wrong += _unique_ports(spec)
-        wrong += _balancer(spec, annotations)
-        return wrong + _traffic(spec)
+        wrong += check_required_enum("spec", spec, "type", _TYPES)
+        wrong += _check_unique_ports(spec)
+        wrong += _check_load_balancer(spec, annotations)
+        return wrong + _check_traffic_policies(spec)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of cluster IPs, `loadBalancerClass` and `healthCheckNodePort` once set."""
@@ -151,7 +153,7 @@ class ServiceStrategy(Strategy):
                 at = "spec.loadBalancerClass"
                 wrong.append(fields.invalid(at, now, "may not change once set"))
         before = was.get("healthCheckNodePort")
-        checked = before and is_checked(was) and is_checked(is_)
+        checked = before and needs_health_check_node_port(was) and needs_health_check_node_port(is_)
         if checked and is_.get("healthCheckNodePort") != before:
             wrong.append(fields.forbidden("spec.healthCheckNodePort", fields.IMMUTABLE))
         return wrong
@@ -166,7 +168,7 @@ class ServiceStrategy(Strategy):
         return [
             cause
             for index, each in enumerate(ingress)
-            for cause in _ingress(f"{path}[{index}]", each)
+            for cause in _check_load_balancer_ingress(f"{path}[{index}]", each)
         ]
 
     def prepare_status(self, new: Object, old: Object) -> None:
@@ -190,23 +192,23 @@ def _ends_validation(of_addresses: list[Cause]) -> bool:
     return any(not cause.message.endswith(MAPPED_IP) for cause in of_addresses)
 
 
-def is_checked(spec: Object) -> bool:
+def needs_health_check_node_port(spec: Object) -> bool:
     """Tell whether a Service needs a `healthCheckNodePort`: a LoadBalancer with Local traffic."""
     return spec.get("type") == "LoadBalancer" and spec.get("externalTrafficPolicy") == "Local"
 
 
-def _drop_same(spec: Object, was: Object, *names_: str) -> None:
+def _drop_unchanged_fields(spec: Object, was: Object, *names_: str) -> None:
     """Drop from a Service's `spec` each field of `names_` that equals the stored spec `was`."""
     for field in names_:
         if field in spec and spec[field] == was.get(field):
             del spec[field]
 
 
-def _node_ports(spec: Object, was: Object) -> None:
+def _carry_over_node_ports(spec: Object, was: Object) -> None:
     """Keep the node ports of a Service's remaining ports, or drop them if its new type has none."""
     if was.get("type") not in _OUTSIDE:
         return
-    now, before = _numbers(spec), _numbers(was)
+    now, before = _node_port_numbers(spec), _node_port_numbers(was)
     if spec.get("type", "ClusterIP") not in _OUTSIDE:
         if now <= before:
             for port in spec.get("ports", ()):
@@ -221,11 +223,11 @@ def _node_ports(spec: Object, was: Object) -> None:
             used.add(kept)
 
 
-def _numbers(spec: Object) -> set[int]:
+def _node_port_numbers(spec: Object) -> set[int]:
     return {p["nodePort"] for p in spec.get("ports", ()) if p.get("nodePort")}
 
 
-def _topology(annotations: Object) -> list[Cause]:
+def _check_topology_annotations(annotations: Object) -> list[Cause]:
     mode, hints = annotations.get(_MODE), annotations.get(_HINTS)
     if mode is None or hints is None or mode == hints:
         return []
@@ -233,7 +235,7 @@ def _topology(annotations: Object) -> list[Cause]:
     return [fields.invalid(f"metadata.annotations[{_MODE}]", mode, detail)]
 
 
-def _of_type(spec: Object) -> list[Cause]:
+def _check_type_fields(spec: Object) -> list[Cause]:
     kind, headless = spec["type"], is_headless(spec)
     wrong: list[Cause] = []
     if not spec.get("ports") and not headless and kind != "ExternalName":
@@ -251,28 +253,28 @@ def _of_type(spec: Object) -> list[Cause]:
     name = spec.get("externalName", "").removesuffix(".")
     if not name:
         return [*wrong, fields.required("spec.externalName")]
-    return wrong + names.check("spec.externalName", name, names.dns1123_subdomain)
+    return wrong + names.check("spec.externalName", name, names.dns1123_subdomain_errors)
 
 
-def _port(at: str, port: Object, taken: set[str], *, named: bool) -> list[Cause]:
+def _check_service_port(at: str, port: Object, taken: set[str], *, named: bool) -> list[Cause]:
     name = port.get("name", "")
     wrong: list[Cause] = []
     if named and not name:
         wrong.append(fields.required(f"{at}.name"))
     elif name:
-        wrong += names.check(f"{at}.name", name, names.dns1123_label)
+        wrong += names.check(f"{at}.name", name, names.dns1123_label_errors)
         if name in taken:
             wrong.append(fields.duplicate(f"{at}.name", name))
         taken.add(name)
     wrong += check_port(f"{at}.port", port.get("port", 0))
-    wrong += choice(at, port, "protocol", PROTOCOLS)
+    wrong += check_required_enum(at, port, "protocol", PROTOCOLS)
     wrong += check_port_or_name(f"{at}.targetPort", port.get("targetPort", 0))
     if "appProtocol" in port:
-        wrong += names.check(f"{at}.appProtocol", port["appProtocol"], names.qualified_name)
+        wrong += names.check(f"{at}.appProtocol", port["appProtocol"], names.qualified_name_errors)
     return wrong
 
 
-def _unique_ports(spec: Object) -> list[Cause]:
+def _check_unique_ports(spec: Object) -> list[Cause]:
     """Check that a Service's ports and node ports are unique; ClusterIP may have no `nodePort`."""
     ports = list(enumerate(spec.get("ports", ())))
     wrong: list[Cause] = []
@@ -284,7 +286,7 @@ def _unique_ports(spec: Object) -> list[Cause]:
             for index, port in ports
             if port.get("nodePort")
         ]
-    wrong += repeated_node_ports(spec)
+    wrong += check_duplicate_node_ports(spec)
     seen: set[tuple[str, int]] = set()
     for index, port in ports:
         key = (port.get("protocol", ""), port.get("port", 0))
@@ -295,7 +297,7 @@ def _unique_ports(spec: Object) -> list[Cause]:
     return wrong
 
 
-def repeated_node_ports(spec: Object) -> list[Cause]:
+def check_duplicate_node_ports(spec: Object) -> list[Cause]:
     """Return an error for each Service port that repeats an earlier `nodePort` and protocol."""
     wrong: list[Cause] = []
     seen: set[tuple[str, int]] = set()
@@ -307,7 +309,7 @@ def repeated_node_ports(spec: Object) -> list[Cause]:
     return wrong
 
 
-def _affinity(spec: Object) -> list[Cause]:
+def _check_session_affinity(spec: Object) -> list[Cause]:
     if spec.get("sessionAffinity") != "ClientIP":
         return []  # The default has dropped the configuration of none.
     seconds = spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"]
@@ -318,27 +320,27 @@ def _affinity(spec: Object) -> list[Cause]:
     return [fields.invalid(path, seconds, detail)]
 
 
-def _traffic(spec: Object) -> list[Cause]:
+def _check_traffic_policies(spec: Object) -> list[Cause]:
     policy, at = spec.get("externalTrafficPolicy"), "spec.externalTrafficPolicy"
     wrong: list[Cause] = []
-    if _is_outside(spec):
-        wrong += choice("spec", spec, "externalTrafficPolicy", _POLICIES)
+    if _is_externally_accessible(spec):
+        wrong += check_required_enum("spec", spec, "externalTrafficPolicy", _POLICIES)
     elif policy:
         detail = "may only be set for externally-accessible services"
         wrong.append(fields.invalid(at, policy, detail))
     port = spec.get("healthCheckNodePort", 0)
-    if port and not is_checked(spec):
+    if port and not needs_health_check_node_port(spec):
         detail = (
             "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
         )
         wrong.append(fields.invalid("spec.healthCheckNodePort", port, detail))
     elif port:
         wrong += check_port("spec.healthCheckNodePort", port)
-    wrong += option("spec", spec, "internalTrafficPolicy", _POLICIES)
-    return wrong + option("spec", spec, "trafficDistribution", _DISTRIBUTIONS)
+    wrong += check_optional_enum("spec", spec, "internalTrafficPolicy", _POLICIES)
+    return wrong + check_optional_enum("spec", spec, "trafficDistribution", _DISTRIBUTIONS)
 
 
-def _balancer(spec: Object, annotations: Object) -> list[Cause]:
+def _check_load_balancer(spec: Object, annotations: Object) -> list[Cause]:
     balanced = spec["type"] == "LoadBalancer"
     wrong: list[Cause] = []
     ranges = {
@@ -363,20 +365,20 @@ def _balancer(spec: Object, annotations: Object) -> list[Cause]:
         ]
     if "loadBalancerClass" in spec:
         at, name = "spec.loadBalancerClass", spec["loadBalancerClass"]
-        wrong += names.check(at, name, names.qualified_name)
+        wrong += names.check(at, name, names.qualified_name_errors)
     return wrong
 
 
-def _ingress(path: str, each: Object) -> list[Cause]:
+def _check_load_balancer_ingress(path: str, each: Object) -> list[Cause]:
     ip, mode, host = each.get("ip", ""), each.get("ipMode"), each.get("hostname", "")
     wrong = check_ip(f"{path}.ip", ip) if ip else []
     if mode is not None and not ip:
         detail = "may not be specified when `ip` is not set"
         wrong.append(fields.forbidden(f"{path}.ipMode", detail))
     elif ip:
-        wrong += choice(path, {"ipMode": mode or ""}, "ipMode", ("Proxy", "VIP"))
+        wrong += check_required_enum(path, {"ipMode": mode or ""}, "ipMode", ("Proxy", "VIP"))
     if host:
-        wrong += names.check(f"{path}.hostname", host, names.dns1123_subdomain)
+        wrong += names.check(f"{path}.hostname", host, names.dns1123_subdomain_errors)
         wrong += check_no_ip(f"{path}.hostname", host)
     return wrong
 
@@ -410,28 +412,28 @@ def service_warnings(obj: Object) -> list[str]:
     return found
 
 
-def _cluster_ip(obj: Obj, _: float) -> str:
+def _cluster_ip_cell(obj: Obj, _: float) -> str:
     spec = obj.get("spec", {})
     return next(iter(spec.get("clusterIPs") or ()), None) or spec.get("clusterIP") or NONE
 
 
-def _external(obj: Obj, _: float) -> str:
+def _external_ip_cell(obj: Obj, _: float) -> str:
     spec = obj.get("spec", {})
     addresses = list(spec.get("externalIPs") or ())
     if spec.get("type") == "ExternalName":
         return str(spec.get("externalName", ""))
     if spec.get("type") != "LoadBalancer":
         return ",".join(addresses) or NONE
-    return ",".join([*balancers(obj), *addresses]) or "<pending>"
+    return ",".join([*load_balancer_addresses(obj), *addresses]) or "<pending>"
 
 
-def balancers(obj: Obj) -> list[str]:
+def load_balancer_addresses(obj: Obj) -> list[str]:
     """Return the addresses of the load balancers in front of a Service or an Ingress."""
     ingress = (obj.get("status", {}).get("loadBalancer") or {}).get("ingress") or ()
     return sorted({entry.get("ip") or entry.get("hostname") or "" for entry in ingress} - {""})
 
 
-def _port_texts(obj: Obj, _: float) -> str:
+def _ports_cell(obj: Obj, _: float) -> str:
     return ",".join(_port_text(port) for port in obj.get("spec", {}).get("ports") or ()) or NONE
 
 
@@ -444,12 +446,12 @@ ROWS = (
     Resource(
         kinds.SERVICE,
         ServiceStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Type", "spec.type", "ClusterIP"),
-            ("Cluster-IP", _cluster_ip),
-            ("External-IP", _external),
-            ("Port(s)", _port_texts),
+            ("Cluster-IP", _cluster_ip_cell),
+            ("External-IP", _external_ip_cell),
+            ("Port(s)", _ports_cell),
             "Age",
             ("Selector+", lambda obj, _: labels_text(obj.get("spec", {}).get("selector"))),
         ),

@@ -1,7 +1,7 @@
 """Cluster IPs and IP families of a Service: core `ValidateServiceClusterIPsRelatedFields`.
 
 IPv4 is the primary family of every cluster. What depends on whether the cluster also has IPv6 is in
-`fit_families`, which the allocator calls. Source of that: service REST storage, `initIPFamilyFields`.
+`fit_ip_families`, which the allocator calls. Source of that: service REST storage, `initIPFamilyFields`.
 """
 
 from collections.abc import Collection
@@ -10,8 +10,8 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.families import IPV4, IPV6, family_of
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.formats import check_ip, option, parse_ip
-from wherry.kinds.strategy import keep
+from wherry.kinds.rules.formats import check_ip, check_optional_enum, parse_ip
+from wherry.kinds.strategy import keep_field
 
 _FAMILIES = (IPV4, IPV6)
 _PER_FAMILY = {"clusterIPs": "cluster IP", "ipFamilies": "IP family"}
@@ -27,29 +27,29 @@ def is_headless(spec: Object) -> bool:
     return found
 
 
-def _is_manual(spec: Object) -> bool:
+def _is_headless_selectorless(spec: Object) -> bool:
     return spec.get("clusterIP") == "None" and not spec.get("selector")
 
 
-def _canonical(text: str) -> str:
+def _canonical_ip(text: str) -> str:
     address = parse_ip(text)
     return str(address) if address is not None and address.version == 6 else text
 
 
-def _respell(spec: Object) -> None:
+def _canonicalize_cluster_ips(spec: Object) -> None:
     """Rewrite a Service's IPv6 cluster IPs in canonical form, since others compare strings.
 
     Those are the allocator and the nodes.
     """
     if "clusterIP" in spec:
-        spec["clusterIP"] = _canonical(spec["clusterIP"])
+        spec["clusterIP"] = _canonical_ip(spec["clusterIP"])
     if "clusterIPs" in spec:
-        spec["clusterIPs"] = list(map(_canonical, spec["clusterIPs"]))
+        spec["clusterIPs"] = list(map(_canonical_ip, spec["clusterIPs"]))
 
 
-def follow_address(spec: Object, was: Object) -> None:
+def sync_cluster_ips(spec: Object, was: Object) -> None:
     """Copy `clusterIP` to `clusterIPs` if a client changed only the former."""
-    _respell(spec)
+    _canonicalize_cluster_ips(spec)
     one, many = spec.get("clusterIP", ""), spec.get("clusterIPs", [])
     if many == was.get("clusterIPs", []) and one != was.get("clusterIP", ""):
         spec.pop("clusterIPs", None)
@@ -57,17 +57,17 @@ def follow_address(spec: Object, was: Object) -> None:
             spec["clusterIPs"] = [one]
 
 
-def keep_addresses(spec: Object, was: Object) -> None:
+def keep_cluster_ips(spec: Object, was: Object) -> None:
     """Keep the cluster IPs that an update omits; SingleStack releases the second one."""
     if "ExternalName" in (spec.get("type"), was.get("type")):
         return
     if "ipFamilyPolicy" not in spec:
-        keep(spec, was, "ipFamilyPolicy")
+        keep_field(spec, was, "ipFamilyPolicy")
     for field in ("clusterIP", "ipFamilies"):
         if not spec.get(field):
-            keep(spec, was, field)
+            keep_field(spec, was, field)
     if not spec.get("clusterIPs") and spec.get("clusterIP") == was.get("clusterIP"):
-        keep(spec, was, "clusterIPs")
+        keep_field(spec, was, "clusterIPs")
     for field in _PER_FAMILY if spec.get("ipFamilyPolicy") == "SingleStack" else ():
         if field in spec and spec[field] == was.get(field):
             spec[field] = spec[field][:1]
@@ -75,10 +75,10 @@ def keep_addresses(spec: Object, was: Object) -> None:
 
 def default_addresses(spec: Object) -> None:
     """Default `clusterIPs` from `clusterIP`, and then `ipFamilyPolicy` and `ipFamilies`."""
-    _respell(spec)
+    _canonicalize_cluster_ips(spec)
     if spec.get("clusterIP") and not spec.get("clusterIPs"):
         spec["clusterIPs"] = [spec["clusterIP"]]
-    manual = _is_manual(spec)
+    manual = _is_headless_selectorless(spec)
     spec.setdefault("ipFamilyPolicy", "RequireDualStack" if manual else "SingleStack")
     if not spec.get("ipFamilies"):
         first = spec.get("clusterIP", "")
@@ -97,15 +97,15 @@ def validate_addresses(spec: Object) -> list[Cause]:
     """
     if spec["type"] == "ExternalName":
         return []
-    wrong = _pair(spec) + _families(spec)
-    listed = _listed(spec.get("clusterIPs", []))
+    wrong = _check_cluster_ip_agrees(spec) + _check_ip_families(spec)
+    listed = _check_cluster_ips(spec.get("clusterIPs", []))
     wrong += listed
     if not listed:
-        wrong += _matching(spec)
-    return wrong or _single_stack(spec)
+        wrong += _check_ips_match_families(spec)
+    return wrong or _check_single_stack(spec)
 
 
-def _pair(spec: Object) -> list[Cause]:
+def _check_cluster_ip_agrees(spec: Object) -> list[Cause]:
     one, many = spec.get("clusterIP", ""), spec.get("clusterIPs", [])
     if one and not many:
         return [fields.required(_IPS)]
@@ -116,7 +116,7 @@ def _pair(spec: Object) -> list[Cause]:
     return []
 
 
-def _families(spec: Object) -> list[Cause]:
+def _check_ip_families(spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, family in enumerate(spec.get("ipFamilies", ())):
@@ -126,10 +126,10 @@ def _families(spec: Object) -> list[Cause]:
         if family in seen:
             wrong.append(fields.duplicate(path, family))
         seen.add(family)
-    return wrong + option("spec", spec, "ipFamilyPolicy", _FAMILY_POLICIES)
+    return wrong + check_optional_enum("spec", spec, "ipFamilyPolicy", _FAMILY_POLICIES)
 
 
-def _listed(ips: list[str]) -> list[Cause]:
+def _check_cluster_ips(ips: list[str]) -> list[Cause]:
     wrong: list[Cause] = []
     for index, ip in enumerate(ips):
         if index == 0 and ip == "None":
@@ -143,7 +143,7 @@ def _listed(ips: list[str]) -> list[Cause]:
     return wrong
 
 
-def _matching(spec: Object) -> list[Cause]:
+def _check_ips_match_families(spec: Object) -> list[Cause]:
     """Check that `clusterIPs` has one address for each family, in the order of `ipFamilies`."""
     ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [])
     wrong: list[Cause] = []
@@ -160,7 +160,7 @@ def _matching(spec: Object) -> list[Cause]:
     return wrong
 
 
-def _single_stack(spec: Object) -> list[Cause]:
+def _check_single_stack(spec: Object) -> list[Cause]:
     detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple {} are specified"
     return [
         fields.invalid(_POLICY, "SingleStack", detail.format(what))
@@ -169,7 +169,7 @@ def _single_stack(spec: Object) -> list[Cause]:
     ]
 
 
-def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
+def fit_ip_families(spec: Object, configured: Collection[str]) -> list[Cause]:
     """Fit a Service's `ipFamilies` to the cluster's `configured` families; return the errors.
 
     A second family is added if `ipFamilyPolicy` asks for it; one that the cluster lacks is an
@@ -177,7 +177,7 @@ def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
 
     A headless Service without selector may have any families: its owner writes the endpoints.
     """
-    if _is_manual(spec):
+    if _is_headless_selectorless(spec):
         return []
     ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [IPV4])
     policy = spec.get("ipFamilyPolicy", "SingleStack")

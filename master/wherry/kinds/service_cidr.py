@@ -5,16 +5,16 @@ from typing import ClassVar
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
-from wherry.kinds.columns import NONE, Obj, columns
+from wherry.kinds.columns import NONE, Obj, build_columns
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.address import canonical_cidr, canonical_ip
+from wherry.kinds.rules.address import canonical_cidr_errors, canonical_ip_errors
 from wherry.kinds.rules.formats import parse_cidr
-from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, Rules
+from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, RuleTable
 from wherry.kinds.strategy import Strategy
 
 
-def _ranges(path: str, spec: Object) -> list[Cause]:
+def _check_cidrs(path: str, spec: Object) -> list[Cause]:
     """Check that a ServiceCIDR has one or two canonical CIDRs, of different IP families."""
     cidrs, at = spec.get("cidrs", []), f"{path}.cidrs"
     if not cidrs:
@@ -28,7 +28,7 @@ def _ranges(path: str, spec: Object) -> list[Cause]:
     return [
         cause
         for index, cidr in enumerate(cidrs)
-        for cause in names.check(f"{at}[{index}]", cidr, canonical_cidr)
+        for cause in names.check(f"{at}[{index}]", cidr, canonical_cidr_errors)
     ]
 
 
@@ -52,7 +52,7 @@ class ServiceCIDRStrategy(Strategy):
             obj["status"] = {"conditions": [ready]}
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        return _ranges("spec", obj.get("spec", {}))
+        return _check_cidrs("spec", obj.get("spec", {}))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of a ServiceCIDR's ranges, except adding one of the other IP family."""
@@ -65,15 +65,15 @@ class ServiceCIDRStrategy(Strategy):
             if now[index] != cidr
         ]
         # Kubernetes reports these as `spec.cidrs.cidrs`.
-        return changed + (_ranges("spec.cidrs", new["spec"]) if len(now) > len(was) else [])
+        return changed + (_check_cidrs("spec.cidrs", new["spec"]) if len(now) > len(was) else [])
 
 
 class IPAddressStrategy(Strategy):
     """Validates an IPAddress, whose name is the address and whose `parentRef` is immutable."""
 
-    check_name = staticmethod(canonical_ip)
-    rules = Rules(
-        ("spec", STRUCT, Rules(("parentRef", PRESENT))),
+    check_name = staticmethod(canonical_ip_errors)
+    rules = RuleTable(
+        ("spec", STRUCT, RuleTable(("parentRef", PRESENT))),
         ("spec.parentRef.group?", SUBDOMAIN),
         ("spec.parentRef.resource", REQUIRED, SEGMENT),
         ("spec.parentRef.name", REQUIRED, SEGMENT),
@@ -82,7 +82,7 @@ class IPAddressStrategy(Strategy):
     fixed = ("spec.parentRef",)
 
 
-def _parent(obj: Obj, _: float) -> str:
+def _parent_ref_cell(obj: Obj, _: float) -> str:
     parent = obj.get("spec", {}).get("parentRef")
     if not parent:
         return NONE
@@ -95,13 +95,13 @@ ROWS = (
     Resource(
         kinds.IP_ADDRESS,
         IPAddressStrategy(),
-        columns("Name", ("ParentRef", _parent), "Age"),
+        build_columns("Name", ("ParentRef", _parent_ref_cell), "Age"),
         short_names=("ip",),
     ),
     Resource(
         kinds.SERVICE_CIDR,
         ServiceCIDRStrategy(),
-        columns(
+        build_columns(
             "Name", ("CIDRs", lambda obj, _: ",".join(obj.get("spec", {}).get("cidrs", ()))), "Age"
         ),
         subresources=(STATUS,),

@@ -5,21 +5,26 @@ from typing import ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, TEMPLATE, Obj, columns
+from wherry.kinds.columns import NONE, TEMPLATE, Obj, build_columns
 from wherry.kinds.pod.defaults import CLAIM_SPEC
-from wherry.kinds.pod.spec import validate_endless_template
-from wherry.kinds.pod.warnings import warn_of_template
+from wherry.kinds.pod.spec import validate_long_running_template
+from wherry.kinds.pod.warnings import pod_template_warnings
 from wherry.kinds.resource import ALL, SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import (
     check_int_or_percent,
-    not_negative,
+    check_not_negative,
 )
-from wherry.kinds.rules.table import LABEL, NOT_NEGATIVE, Required, Rules, one_of
+from wherry.kinds.rules.table import LABEL, NOT_NEGATIVE, Required, RuleTable, one_of
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import validate_claim_spec
-from wherry.kinds.workload import Workload, is_nothing, ready_of_wanted, validate_owned
+from wherry.kinds.workload import (
+    WorkloadStrategy,
+    is_zero_or_invalid,
+    ready_replicas_cell,
+    validate_workload_selector,
+)
 
 _UPDATES = ("OnDelete", "RollingUpdate")
 _REPLICAS = (
@@ -56,7 +61,7 @@ _CLAIM = Defaults(
 )
 
 
-def _rolling(strategy: Object) -> None:
+def _default_update_strategy(strategy: Object) -> None:
     """Default a StatefulSet's `updateStrategy`; only one without a type gets a `rollingUpdate`."""
     if not strategy.get("type"):
         strategy["type"] = "RollingUpdate"
@@ -65,7 +70,7 @@ def _rolling(strategy: Object) -> None:
         strategy["rollingUpdate"].setdefault("partition", 0)
 
 
-def _meant(spec: Object) -> Object:
+def _effective_spec(spec: Object) -> Object:
     """Return a StatefulSet's spec with the effective defaults of `rollingUpdate` filled in."""
     strategy = spec.get("updateStrategy", {})
     rolling = {"partition": 0, "maxUnavailable": 1} | strategy.get("rollingUpdate", {})
@@ -75,20 +80,20 @@ def _meant(spec: Object) -> Object:
 _RETENTION = one_of("Retain", "Delete")
 
 
-def _order(path: str, order: str) -> list[Cause]:
+def _check_pod_management_policy(path: str, order: str) -> list[Cause]:
     detail = "must be 'OrderedReady' or 'Parallel'"
     return [] if order in ("OrderedReady", "Parallel") else [fields.invalid(path, order, detail)]
 
 
-def _template(path: str, spec: Object) -> list[Cause]:
-    wrong, readable = validate_owned(spec, "statefulset", "")
+def _check_template(path: str, spec: Object) -> list[Cause]:
+    wrong, readable = validate_workload_selector(spec, "statefulset", "")
     if not readable:
         return wrong
-    template = _as_in_pods(spec["template"], spec.get("volumeClaimTemplates", ()))
-    return wrong + validate_endless_template(f"{path}.template", template, "StatefulSet")
+    template = _template_for_validation(spec["template"], spec.get("volumeClaimTemplates", ()))
+    return wrong + validate_long_running_template(f"{path}.template", template, "StatefulSet")
 
 
-def _as_in_pods(template: Object, claims: Sequence[Object]) -> Object:
+def _template_for_validation(template: Object, claims: Sequence[Object]) -> Object:
     """Return a StatefulSet's pod template in the form in which it is validated.
 
     The `volumeClaimTemplates` become volumes, and `hostname` and `subdomain` are left out, since
@@ -101,7 +106,7 @@ def _as_in_pods(template: Object, claims: Sequence[Object]) -> Object:
     return template | {"spec": pod | {"volumes": made + own}}
 
 
-def _update(path: str, strategy: Object) -> list[Cause]:
+def _check_update_strategy(path: str, strategy: Object) -> list[Cause]:
     kind, rolling = strategy["type"], strategy.get("rollingUpdate")
     at = f"{path}.rollingUpdate"
     if kind not in _UPDATES:
@@ -111,16 +116,16 @@ def _update(path: str, strategy: Object) -> list[Cause]:
             return []
         detail = "only allowed for updateStrategy 'RollingUpdate'"
         return [fields.invalid(at, rolling, detail)]
-    wrong = not_negative(at, rolling or {}, "partition")
+    wrong = check_not_negative(at, rolling or {}, "partition")
     if rolling and "maxUnavailable" in rolling:
         most = rolling["maxUnavailable"]
         wrong += check_int_or_percent(f"{at}.maxUnavailable", most, most_percent=100)
-        if is_nothing(most):
+        if is_zero_or_invalid(most):
             wrong.append(fields.invalid(f"{at}.maxUnavailable", most, "cannot be 0"))
     return wrong
 
 
-class StatefulSetStrategy(Workload):
+class StatefulSetStrategy(WorkloadStrategy):
     """Defaults and validates a StatefulSet."""
 
     first_status: ClassVar[Object] = {"replicas": 0, "availableReplicas": 0}
@@ -130,7 +135,7 @@ class StatefulSetStrategy(Workload):
                 empty={"podManagementPolicy": "OrderedReady"},
                 absent={"replicas": 1, "revisionHistoryLimit": 10},
                 made={
-                    "updateStrategy": Defaults(then=_rolling),
+                    "updateStrategy": Defaults(then=_default_update_strategy),
                     _CLAIM_POLICY: Defaults(
                         empty={"whenDeleted": "Retain", "whenScaled": "Retain"}
                     ),
@@ -143,24 +148,24 @@ class StatefulSetStrategy(Workload):
     shares = _REPLICAS[1:]
     ready_path = "status.readyReplicas"
 
-    check_name = staticmethod(names.dns1123_label)
+    check_name = staticmethod(names.dns1123_label_errors)
 
-    rules = Rules(
-        ("spec.podManagementPolicy", _order),
-        ("spec.updateStrategy", _update),
+    rules = RuleTable(
+        ("spec.podManagementPolicy", _check_pod_management_policy),
+        ("spec.updateStrategy", _check_update_strategy),
         (f"spec.{_CLAIM_POLICY}.whenDeleted", _RETENTION),
         (f"spec.{_CLAIM_POLICY}.whenScaled", _RETENTION),
         ("spec.replicas", NOT_NEGATIVE),
         ("spec.minReadySeconds", NOT_NEGATIVE),
         ("spec.ordinals.start", NOT_NEGATIVE),
-        ("spec", _template),
+        ("spec", _check_template),
     )
 
-    _once = Rules(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
+    _once = RuleTable(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Count spec changes as a generation, except adding or removing a default `rollingUpdate`."""
-        return _meant(new["spec"]) != _meant(old.get("spec", {}))
+        return _effective_spec(new["spec"]) != _effective_spec(old.get("spec", {}))
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check the fields that are immutable later: `serviceName` and `volumeClaimTemplates`."""
@@ -169,7 +174,7 @@ class StatefulSetStrategy(Workload):
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of the pod template, and of a negative `revisionHistoryLimit`."""
         spec = obj.get("spec", {})
-        of_template = warn_of_template("spec.template", spec.get("template", {}))
+        of_template = pod_template_warnings("spec.template", spec.get("template", {}))
         kept = spec.get("revisionHistoryLimit", 0)
         return [*of_template, _ALL_REVISIONS] if kept < 0 else of_template
 
@@ -180,7 +185,7 @@ class StatefulSetStrategy(Workload):
         return [fields.forbidden("spec", _FIXED)] if changed else []
 
 
-def _object(path: str, data: object) -> list[Cause]:
+def _check_revision_data(path: str, data: object) -> list[Cause]:
     detail = "data must be a valid JSON object"
     return [] if isinstance(data, dict) else [fields.required(path, detail)]
 
@@ -188,15 +193,17 @@ def _object(path: str, data: object) -> list[Cause]:
 class ControllerRevisionStrategy(Strategy):
     """Validates a ControllerRevision, whose `data` is immutable."""
 
-    rules = Rules(("revision", NOT_NEGATIVE))
+    rules = RuleTable(("revision", NOT_NEGATIVE))
     fixed = ("data",)
-    _once = Rules(("data", Required("data is mandatory", may_be_empty=True), _object))
+    _once = RuleTable(
+        ("data", Required("data is mandatory", may_be_empty=True), _check_revision_data)
+    )
 
     def validate_create(self, obj: Object) -> list[Cause]:
         return self._once("", obj)
 
 
-def _controller(obj: Obj, _: float) -> str:
+def _controller_cell(obj: Obj, _: float) -> str:
     owners = obj["metadata"].get("ownerReferences") or ()
     owner = next((each for each in owners if each.get("controller")), None)
     if owner is None:
@@ -209,13 +216,15 @@ ROWS = (
     Resource(
         kinds.CONTROLLER_REVISION,
         ControllerRevisionStrategy(),
-        columns("Name", ("Controller", _controller), ("Revision:integer", "revision", 0), "Age"),
+        build_columns(
+            "Name", ("Controller", _controller_cell), ("Revision:integer", "revision", 0), "Age"
+        ),
         effect="pod templates that DaemonSets and StatefulSets have had",
     ),
     Resource(
         kinds.STATEFUL_SET,
         StatefulSetStrategy(),
-        columns("Name", ("Ready", ready_of_wanted), "Age", *TEMPLATE),
+        build_columns("Name", ("Ready", ready_replicas_cell), "Age", *TEMPLATE),
         short_names=("sts",),
         categories=ALL,
         subresources=(STATUS, SCALE),

@@ -8,15 +8,15 @@ from typing import ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, UNSET, Obj, columns, count, flag
+from wherry.kinds.columns import NONE, UNSET, Obj, boolean_cell, build_columns, count_cell
 from wherry.kinds.pod.volume_source import check_driver_name
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, formats, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import (
-    amount_of,
+    check_in_range,
     check_token_lifetime,
-    in_range,
+    quantity_value,
 )
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import (
@@ -27,7 +27,7 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Required,
-    Rules,
+    RuleTable,
     at_least,
     one_of,
 )
@@ -41,18 +41,18 @@ _MAX_NOTES = 256 * 1024
 _MAX_MESSAGE = 1024
 
 
-def _file_systems(spec: Object) -> None:
+def _default_lifecycle_modes(spec: Object) -> None:
     if not spec.get("volumeLifecycleModes"):
         spec["volumeLifecycleModes"] = ["Persistent"]
 
 
-def _modes(path: str, modes: Sequence[str]) -> list[Cause]:
+def _check_lifecycle_modes(path: str, modes: Sequence[str]) -> list[Cause]:
     """Check `volumeLifecycleModes`; as in Kubernetes, error paths have no index."""
     allowed = ("Persistent", "Ephemeral")
     return [fields.unsupported(path, mode, allowed) for mode in modes if mode not in allowed]
 
 
-def _token_requests(path: str, requests: Sequence[Object]) -> list[Cause]:
+def _check_token_requests(path: str, requests: Sequence[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, request in enumerate(requests):
@@ -67,7 +67,7 @@ def _token_requests(path: str, requests: Sequence[Object]) -> list[Cause]:
     return wrong
 
 
-def _tokens_in_secrets(path: str, spec: Object) -> list[Cause]:
+def _check_token_in_secrets(path: str, spec: Object) -> list[Cause]:
     field = "serviceAccountTokenInSecrets"
     if field not in spec or spec.get("tokenRequests"):
         return []
@@ -92,21 +92,21 @@ class CSIDriverStrategy(Strategy):
                     "requiresRepublish": False,
                     "seLinuxMount": False,
                 },
-                then=_file_systems,
+                then=_default_lifecycle_modes,
             )
         }
     )
-    rules = Rules(
+    rules = RuleTable(
         ("spec.fsGroupPolicy", one_of("File", "None", "ReadWriteOnceWithFSType")),
-        ("spec.tokenRequests", _token_requests),
-        ("spec.volumeLifecycleModes", _modes),
+        ("spec.tokenRequests", _check_token_requests),
+        ("spec.volumeLifecycleModes", _check_lifecycle_modes),
         (
             "spec.nodeAllocatableUpdatePeriodSeconds",
             at_least(
                 _LEAST_PERIOD_S, f"must be greater than or equal to {_LEAST_PERIOD_S} seconds"
             ),
         ),
-        ("spec", _tokens_in_secrets),
+        ("spec", _check_token_in_secrets),
     )
     fixed = ("spec.volumeLifecycleModes",)
 
@@ -121,13 +121,13 @@ class CSIDriverStrategy(Strategy):
         return [fields.invalid("spec.attachedRequired", attached, fields.IMMUTABLE), *wrong]
 
 
-def _node_id(path: str, node: str) -> list[Cause]:
+def _check_node_id(path: str, node: str) -> list[Cause]:
     if len(node.encode()) <= _MAX_NODE_ID:
         return []
     return [fields.invalid(path, node, f"must be {_MAX_NODE_ID} characters or less")]
 
 
-def _topology_keys(path: str, driver: Object) -> list[Cause]:
+def _check_topology_keys(path: str, driver: Object) -> list[Cause]:
     """Check that a driver's `topologyKeys` are valid and unique."""
     wrong: list[Cause] = []
     seen: set[str] = set()
@@ -137,7 +137,7 @@ def _topology_keys(path: str, driver: Object) -> list[Cause]:
         if key in seen:
             wrong.append(fields.duplicate(path, key))
         seen.add(key)
-        wrong += names.check(path, key, names.qualified_name)
+        wrong += names.check(path, key, names.qualified_name_errors)
     return wrong
 
 
@@ -145,13 +145,13 @@ class CSINodeStrategy(Strategy):
     """Defaults and validates a CSINode, which lists the CSI drivers of one node."""
 
     unconditional_update = False
-    rules = Rules(
+    rules = RuleTable(
         ("spec.drivers[].name", REQUIRED),
         ("spec.drivers[].name", TEXT, check_driver_name),
-        ("spec.drivers[].nodeID", REQUIRED, _node_id),
+        ("spec.drivers[].nodeID", REQUIRED, _check_node_id),
         ("spec.drivers[].allocatable.count", NOT_NEGATIVE),
         ("spec.drivers[].name", TEXT, UNIQUE),
-        ("spec.drivers[]", _topology_keys),
+        ("spec.drivers[]", _check_topology_keys),
     )
 
     def default(self, obj: Object) -> None:
@@ -160,19 +160,19 @@ class CSINodeStrategy(Strategy):
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes to a CSINode's existing drivers, except to `allocatable`."""
         was = old.get("spec", {}).get("drivers", [])
-        known, kept = {driver.get("name") for driver in was}, list(map(_identity, was))
+        known, kept = {driver.get("name") for driver in was}, list(map(_without_allocatable, was))
         return [
-            fields.invalid("spec.drivers", _identity(driver), fields.IMMUTABLE)
+            fields.invalid("spec.drivers", _without_allocatable(driver), fields.IMMUTABLE)
             for driver in new["spec"]["drivers"]
-            if driver.get("name") in known and _identity(driver) not in kept
+            if driver.get("name") in known and _without_allocatable(driver) not in kept
         ]
 
 
-def _identity(driver: Object) -> Object:
+def _without_allocatable(driver: Object) -> Object:
     return {field: value for field, value in driver.items() if field != "allocatable"}
 
 
-def _one_source(path: str, source: Object) -> list[Cause]:
+def _require_one_source(path: str, source: Object) -> list[Cause]:
     kinds = [kind for kind in ("persistentVolumeName", "inlineVolumeSpec") if kind in source]
     if len(kinds) != 1:
         say = fields.forbidden if kinds else fields.required
@@ -183,7 +183,7 @@ def _one_source(path: str, source: Object) -> list[Cause]:
     return [fields.required(f"{path}.persistentVolumeName", detail)]
 
 
-def _inline(path: str, source: Object) -> list[Cause]:
+def _check_inline_volume_spec(path: str, source: Object) -> list[Cause]:
     """Check a VolumeAttachment's `inlineVolumeSpec`: a CSI volume without the fields of binding."""
     if source.keys() != {"inlineVolumeSpec"}:
         return []
@@ -204,19 +204,19 @@ def _inline(path: str, source: Object) -> list[Cause]:
 
 
 _INLINE = "in the context of inline volumes"
-_INLINE_SPEC = Rules(
+_INLINE_SPEC = RuleTable(
     ("csi", Required(f"has to be specified {_INLINE}", may_be_empty=True)),
     ("accessModes", REQUIRED, check_access_modes),
     ("", check_source),
 )
 
 
-def _notes(path: str, notes: dict[str, str]) -> list[Cause]:
+def _check_attachment_metadata(path: str, notes: dict[str, str]) -> list[Cause]:
     size = sum(len(k.encode()) + len(v.encode()) for k, v in notes.items())
     return [fields.too_long(path, _MAX_NOTES)] if size > _MAX_NOTES else []
 
 
-def _message(path: str, text: str) -> list[Cause]:
+def _check_error_message(path: str, text: str) -> list[Cause]:
     """Limit the message of a VolumeAttachment's attach or detach error to 1024 bytes.
 
     As in Kubernetes, the error names a different limit, 256 KiB.
@@ -224,8 +224,8 @@ def _message(path: str, text: str) -> list[Cause]:
     return [fields.too_long(path, _MAX_NOTES)] if len(text.encode()) > _MAX_MESSAGE else []
 
 
-def _code(path: str, code: int) -> list[Cause]:
-    return in_range(path, code, 0, (1 << 31) - 1)
+def _check_error_code(path: str, code: int) -> list[Cause]:
+    return check_in_range(path, code, 0, (1 << 31) - 1)
 
 
 class VolumeAttachmentStrategy(Strategy):
@@ -235,30 +235,30 @@ class VolumeAttachmentStrategy(Strategy):
     status_metadata = ()
     step_first = False
     first_status: ClassVar[Object] = {"attached": False}
-    rules = Rules(
+    rules = RuleTable(
         (
             "spec",
             STRUCT,
-            Rules(
+            RuleTable(
                 ("attacher", REQUIRED),
-                ("source", STRUCT, _one_source),
+                ("source", STRUCT, _require_one_source),
                 ("nodeName", TEXT, SUBDOMAIN),
             ),
         )
     )
     fixed = ("spec",)
-    status_rules = Rules(
-        ("status.attachmentMetadata", _notes),
-        ("status.attachError.message", _message),
-        ("status.attachError.errorCode", _code),
-        ("status.detachError.message", _message),
-        ("status.detachError.errorCode", _code),
+    status_rules = RuleTable(
+        ("status.attachmentMetadata", _check_attachment_metadata),
+        ("status.attachError.message", _check_error_message),
+        ("status.attachError.errorCode", _check_error_code),
+        ("status.detachError.message", _check_error_message),
+        ("status.detachError.errorCode", _check_error_code),
     )
 
-    _when_new = Rules(
+    _when_new = RuleTable(
         ("attacher", TEXT, check_driver_name),
         ("source.persistentVolumeName", SUBDOMAIN),
-        ("source", _inline),
+        ("source", _check_inline_volume_spec),
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
@@ -266,31 +266,35 @@ class VolumeAttachmentStrategy(Strategy):
         return self._when_new("spec", obj.get("spec", {}))
 
 
-def _amount(path: str, shown: str) -> list[Cause]:
-    return [] if amount_of(shown) >= 0 else [fields.invalid(path, shown, formats.NOT_NEGATIVE_TEXT)]
+def _check_amount(path: str, shown: str) -> list[Cause]:
+    return (
+        []
+        if quantity_value(shown) >= 0
+        else [fields.invalid(path, shown, formats.NOT_NEGATIVE_TEXT)]
+    )
 
 
 class CSIStorageCapacityStrategy(Strategy):
     """Validates a CSIStorageCapacity: the room that a driver has for a StorageClass."""
 
     unconditional_update = False
-    rules = Rules(
+    rules = RuleTable(
         ("nodeTopology", validate_label_selector),
         ("storageClassName", TEXT, SUBDOMAIN),
-        ("capacity", _amount),
+        ("capacity", _check_amount),
     )
     fixed = ("nodeTopology", "storageClassName")
 
 
-def _lower_name(path: str, name: str) -> list[Cause]:
-    return names.check(path, name.lower(), names.qualified_name)
+def _check_lowercased_name(path: str, name: str) -> list[Cause]:
+    return names.check(path, name.lower(), names.qualified_name_errors)
 
 
 class VolumeAttributesClassStrategy(Strategy):
     """Validates a VolumeAttributesClass."""
 
-    rules = Rules(
-        ("driverName", REQUIRED, _lower_name),
+    rules = RuleTable(
+        ("driverName", REQUIRED, _check_lowercased_name),
         ("parameters", check_parameters),
         ("parameters", Required("must contain at least one key/value pair")),
     )
@@ -304,7 +308,7 @@ class VolumeAttributesClassStrategy(Strategy):
         ]
 
 
-def _audiences(obj: Obj, _: float) -> str:
+def _audiences_cell(obj: Obj, _: float) -> str:
     requests = obj.get("spec", {}).get("tokenRequests")
     return UNSET if requests is None else ",".join(each.get("audience", "") for each in requests)
 
@@ -313,16 +317,16 @@ ROWS = (
     Resource(
         kinds.CSI_DRIVER,
         CSIDriverStrategy(),
-        columns(
+        build_columns(
             "Name",
             (
                 "AttachRequired:boolean",
                 lambda obj, _: obj.get("spec", {}).get("attachRequired", True),
             ),
-            ("PodInfoOnMount:boolean", flag("spec.podInfoOnMount")),
-            ("StorageCapacity:boolean", flag("spec.storageCapacity")),
-            ("TokenRequests", _audiences),
-            ("RequiresRepublish:boolean", flag("spec.requiresRepublish")),
+            ("PodInfoOnMount:boolean", boolean_cell("spec.podInfoOnMount")),
+            ("StorageCapacity:boolean", boolean_cell("spec.storageCapacity")),
+            ("TokenRequests", _audiences_cell),
+            ("RequiresRepublish:boolean", boolean_cell("spec.requiresRepublish")),
             (
                 "Modes",
                 lambda obj, _: (
@@ -337,14 +341,14 @@ ROWS = (
     Resource(
         kinds.CSI_NODE,
         CSINodeStrategy(),
-        columns("Name", ("Drivers:integer", count("spec.drivers")), "Age"),
+        build_columns("Name", ("Drivers:integer", count_cell("spec.drivers")), "Age"),
         returns_deleted=True,
         effect="written by the agent; read by scheduler and attacher",
     ),
     Resource(
         kinds.CSI_STORAGE_CAPACITY,
         CSIStorageCapacityStrategy(),
-        columns(
+        build_columns(
             "Name", ("StorageClassName", "storageClassName", ""), ("Capacity", "capacity", UNSET)
         ),
         effect="the scheduler chooses nodes with room for new volumes",
@@ -352,12 +356,12 @@ ROWS = (
     Resource(
         kinds.VOLUME_ATTACHMENT,
         VolumeAttachmentStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Attacher", "spec.attacher", ""),
             ("PV", "spec.source.persistentVolumeName", ""),
             ("Node", "spec.nodeName", ""),
-            ("Attached:boolean", flag("status.attached")),
+            ("Attached:boolean", boolean_cell("status.attached")),
             "Age",
         ),
         subresources=(STATUS,),
@@ -367,7 +371,7 @@ ROWS = (
     Resource(
         kinds.VOLUME_ATTRIBUTES_CLASS,
         VolumeAttributesClassStrategy(),
-        columns("Name", ("DriverName", "driverName", ""), "Age"),
+        build_columns("Name", ("DriverName", "driverName", ""), "Age"),
         short_names=("vac",),
         returns_deleted=True,
         effect="compared in binding; kept while it is in use",

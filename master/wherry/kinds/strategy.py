@@ -13,14 +13,14 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
-from wherry.kinds.rules.table import Rules
+from wherry.kinds.rules.table import RuleTable
 
 
 class Strategy:
     """Base class for a kind's defaulting, validation and protection of server-owned fields."""
 
     generation: ClassVar[bool] = False
-    """`metadata.generation` counts changes; `is_change` says which."""
+    """`metadata.generation` counts changes; `bumps_generation` says which."""
     first_generation: ClassVar[bool] = True
     """A new object gets `metadata.generation` 1. If false, it keeps the value that was sent."""
     unconditional_update: ClassVar[bool] = True
@@ -40,19 +40,19 @@ class Strategy:
     any_finalizer: ClassVar[bool] = False
     """Finalizers need no domain and slash in their names."""
 
-    check_name = staticmethod(names.dns1123_subdomain)
+    check_name = staticmethod(names.dns1123_subdomain_errors)
     """The rule for the names of this kind's objects."""
     defaults: ClassVar[Defaults] = NOTHING
     first_status: ClassVar[Object | None] = None
     """What a new object's status is; None: it has none."""
-    rules: ClassVar[Rules] = Rules()
+    rules: ClassVar[RuleTable] = RuleTable()
     """The checks that every object must pass, at creation and at each update."""
     fixed: ClassVar[tuple[str, ...]] = ()
     """Fields that an update leaves as they are, such as `spec.selector`."""
-    status_rules: ClassVar[Rules] = Rules()
+    status_rules: ClassVar[RuleTable] = RuleTable()
     """The checks that an object must pass when its status is updated."""
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Tell whether an update raises `metadata.generation`; by default a spec change does."""
         return new.get("spec") != old.get("spec")
 
@@ -68,15 +68,15 @@ class Strategy:
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Copy the fields that a client may not change from `old`; by default, `status`."""
-        keep(new, old, "status")
+        keep_field(new, old, "status")
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Adjust an update of the status subresource; the rest is already copied from `old`."""
 
-    def date(self, new: Object, old: Object | None, now: str) -> None:
+    def set_timestamps(self, new: Object, old: Object | None, now: str) -> None:
         """Set the kind's server-written timestamps to `now`, in any create or update."""
 
-    def work_ahead(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
+    def prevalidation_steps(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
         """Return steps that do slow validation work in advance; by default there are none.
 
         The API server answers other requests between the steps.
@@ -93,7 +93,7 @@ class Strategy:
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Return the errors in a change from `old` to `new`; `validate(new)` is called as well."""
-        return [cause for path in self.fixed for cause in _changed(path, new, old)]
+        return [cause for path in self.fixed for cause in _check_immutable_path(path, new, old)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
         """Return the field errors in an update of the status subresource."""
@@ -107,7 +107,7 @@ class Strategy:
         return ()
 
 
-def keep(new: Object, old: Object, field: str) -> None:
+def keep_field(new: Object, old: Object, field: str) -> None:
     """Copy a field from `old` to `new`, or remove it if `old` lacks it."""
     if field in old:
         new[field] = old[field]
@@ -115,7 +115,7 @@ def keep(new: Object, old: Object, field: str) -> None:
         new.pop(field, None)
 
 
-def _changed(path: str, new: Object, old: Object) -> list[Cause]:
+def _check_immutable_path(path: str, new: Object, old: Object) -> list[Cause]:
     """Refuse a change of the field at a dotted path; an empty value equals an absent one."""
     *parents, name = path.split(".")
     for parent in parents:

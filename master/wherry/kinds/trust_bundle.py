@@ -8,12 +8,12 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.certificate import check_signer
-from wherry.kinds.columns import NONE, columns
-from wherry.kinds.pem import blocks
+from wherry.kinds.columns import NONE, build_columns
+from wherry.kinds.pem import parse_pem_blocks
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Strategy
-from wherry.pki.pem import Block
+from wherry.pki.pem import PemBlock
 
 _MAX_BYTES: Final = 1 << 20
 _PATH: Final = "spec.trustBundle"
@@ -22,7 +22,7 @@ _PATH: Final = "spec.trustBundle"
 class ClusterTrustBundleStrategy(Strategy):
     """Validates a ClusterTrustBundle, whose name begins with its signer: `example.com:x:NAME`."""
 
-    check_name = staticmethod(names.path_segment)
+    check_name = staticmethod(names.path_segment_errors)
     unconditional_update = False
     fixed = ("spec.signerName",)
 
@@ -30,28 +30,30 @@ class ClusterTrustBundleStrategy(Strategy):
         """Check a ClusterTrustBundle's name, `signerName` and CA certificates."""
         spec, name = obj.get("spec", {}), obj["metadata"].get("name", "")
         signer = spec.get("signerName", "")
-        wrong = [fields.invalid("metadata.name", name, why) for why in name_faults(name, signer)]
+        wrong = [
+            fields.invalid("metadata.name", name, why) for why in bundle_name_errors(name, signer)
+        ]
         wrong += check_signer("spec.signerName", signer) if signer else []
-        return wrong + _anchors(spec.get("trustBundle", "").encode())
+        return wrong + _check_trust_anchors(spec.get("trustBundle", "").encode())
 
 
-def name_faults(name: str, signer: str) -> list[str]:
+def bundle_name_errors(name: str, signer: str) -> list[str]:
     """Return the errors in the name of a ClusterTrustBundle; `signer` is "" if it has none."""
     prefix = f"{signer.replace('/', ':')}:" if signer else ""
     if not signer and ":" in name:
         return ['ClusterTrustBundle without signer name must not have ":" in its name']
     if not name.startswith(prefix):
         return [f"ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"]
-    return list(names.dns1123_subdomain(name.removeprefix(prefix)))
+    return list(names.dns1123_subdomain_errors(name.removeprefix(prefix)))
 
 
-def _anchors(pem: bytes) -> list[Cause]:
+def _check_trust_anchors(pem: bytes) -> list[Cause]:
     if len(pem) > _MAX_BYTES:
         return [fields.too_long(_PATH, _MAX_BYTES)]
     faults: list[str] = []
     places: dict[bytes, list[str]] = {}
-    for index, block in enumerate(blocks(pem)):
-        if fault := _fault(block):
+    for index, block in enumerate(parse_pem_blocks(pem)):
+        if fault := _pem_block_error(block):
             faults.append(f"entry {index} {fault}")
         places.setdefault(block.content, []).append(str(index))
     twice = (" ".join(at) for at in places.values() if len(at) > 1)
@@ -61,7 +63,7 @@ def _anchors(pem: bytes) -> list[Cause]:
     return [fields.invalid(_PATH, "<value omitted>", fault) for fault in faults]
 
 
-def _fault(block: Block) -> str:
+def _pem_block_error(block: PemBlock) -> str:
     from cryptography import x509  # see `wherry.kinds.pem`
 
     if block.label != "CERTIFICATE":
@@ -80,7 +82,7 @@ ROWS = (
     Resource(
         kinds.CLUSTER_TRUST_BUNDLE,
         ClusterTrustBundleStrategy(),
-        columns("Name", ("SignerName", "spec.signerName", NONE)),
+        build_columns("Name", ("SignerName", "spec.signerName", NONE)),
         field_selectors=("spec.signerName",),
         effect="agents write them into `clusterTrustBundle` projections",
     ),

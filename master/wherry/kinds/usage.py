@@ -15,8 +15,8 @@ from wherry.api.kinds import Kind
 from wherry.api.objects.resource_claim import MAX_DEVICES
 from wherry.api.selectors import selector_from
 from wherry.api.times import parse_time
-from wherry.kinds.rules.formats import amount_of
-from wherry.kinds.schema.scalar import quantity
+from wherry.kinds.rules.formats import quantity_value
+from wherry.kinds.schema.scalar import canonical_quantity
 
 Usage = dict[str, str]
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
@@ -42,15 +42,17 @@ _NAMED_ALONE: Final = (
 """The kinds that a ResourceQuota also counts under their plain plural, without `count/`."""
 
 
-def tracked(kind: Kind, names: Iterable[str]) -> list[str]:
+def tracked_resource_names(kind: Kind, names: Iterable[str]) -> list[str]:
     """Return those ResourceQuota resource `names` that objects of `kind` count towards.
 
     Events count towards none.
     """
-    return [] if kind == kinds.EVENT else sorted(name for name in names if _tracks(kind, name))
+    return (
+        [] if kind == kinds.EVENT else sorted(name for name in names if _counts_towards(kind, name))
+    )
 
 
-def _tracks(kind: Kind, name: str) -> bool:
+def _counts_towards(kind: Kind, name: str) -> bool:
     if kind == kinds.POD:
         extended = name.startswith("requests.") and "/" in name
         huge = name.removeprefix("requests.").startswith("hugepages-")
@@ -68,17 +70,17 @@ def usage_of(kind: Kind, obj: Object, *, now: float) -> Usage:
     """Return how much of each ResourceQuota resource an object uses."""
     count = {f"count/{kind.qualified}": "1"}
     if kind == kinds.POD:
-        return count | (_pod(obj["spec"]) if _lives(obj, now) else {})
+        return count | (_pod_usage(obj["spec"]) if _counts_for_quota(obj, now) else {})
     if kind == kinds.SERVICE:
-        return count | _service(obj["spec"])
+        return count | _service_usage(obj["spec"])
     if kind == kinds.PERSISTENT_VOLUME_CLAIM:
-        return count | _claim(obj)
+        return count | _pvc_usage(obj)
     if kind == kinds.RESOURCE_CLAIM:
-        return count | _devices(obj.get("spec", {}))
+        return count | _resource_claim_usage(obj.get("spec", {}))
     return count | ({kind.plural: "1"} if kind in _NAMED_ALONE else {})
 
 
-def _lives(pod: Object, now: float) -> bool:
+def _counts_for_quota(pod: Object, now: float) -> bool:
     """Tell whether a pod counts for quotas: not if it has ended or its grace period is over."""
     if pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
         return False
@@ -97,26 +99,28 @@ def pod_total(spec: Object, field: str) -> Usage:
     sidecars: Usage = {}
     most: Usage = {}
     for container in spec.get("containers", ()):
-        running = add(running, container.get("resources", {}).get(field, {}))
+        running = add_usage(running, container.get("resources", {}).get(field, {}))
     for container in spec.get("initContainers", ()):
         asked = container.get("resources", {}).get(field, {})
-        at_once = add(sidecars, asked)
+        at_once = add_usage(sidecars, asked)
         if container.get("restartPolicy") == "Always":
-            running, sidecars = add(running, asked), at_once
-        most = _most(most, at_once)
+            running, sidecars = add_usage(running, asked), at_once
+        most = _max_usage(most, at_once)
     of_pod: Usage = spec.get("resources", {}).get(field, {})
-    return _most(running, most) | of_pod
+    return _max_usage(running, most) | of_pod
 
 
-def _most(one: Usage, other: Usage) -> Usage:
-    return {n: max(one.get(n, "0"), other.get(n, "0"), key=amount_of) for n in {**one, **other}}
+def _max_usage(one: Usage, other: Usage) -> Usage:
+    return {
+        n: max(one.get(n, "0"), other.get(n, "0"), key=quantity_value) for n in {**one, **other}
+    }
 
 
-def _pod(spec: Object) -> Usage:
+def _pod_usage(spec: Object) -> Usage:
     requests, limits = pod_total(spec, "requests"), pod_total(spec, "limits")
     overhead = spec.get("overhead", {})
-    requests = add(requests, overhead)
-    limits = add(limits, {name: more for name, more in overhead.items() if name in limits})
+    requests = add_usage(requests, overhead)
+    limits = add_usage(limits, {name: more for name, more in overhead.items() if name in limits})
     used = {"pods": "1"}
     for name, amount in requests.items():
         if name in _COMPUTE or name.startswith("hugepages-"):
@@ -125,7 +129,7 @@ def _pod(spec: Object) -> Usage:
     return used | {f"limits.{name}": limits[name] for name in _COMPUTE if name in limits}
 
 
-def _service(spec: Object) -> Usage:
+def _service_usage(spec: Object) -> Usage:
     type_, ports = spec.get("type"), spec.get("ports", [])
     balanced = type_ == "LoadBalancer"
     if balanced and spec.get("allocateLoadBalancerNodePorts") is False:
@@ -137,33 +141,33 @@ def _service(spec: Object) -> Usage:
     }
 
 
-def _claim(claim: Object) -> Usage:
+def _pvc_usage(claim: Object) -> Usage:
     used = {"persistentvolumeclaims": "1"}
     asked = claim["spec"].get("resources", {}).get("requests", {}).get("storage")
     allocated = claim.get("status", {}).get("allocatedResources", {}).get("storage", "0")
     if asked is not None:
-        most = max(asked, allocated, key=amount_of)
-        whole = -(-amount_of(most) // 1)
-        used["requests.storage"] = _written(Fraction(whole), binary=most.endswith("i"))
+        most = max(asked, allocated, key=quantity_value)
+        whole = -(-quantity_value(most) // 1)
+        used["requests.storage"] = _format_quantity(Fraction(whole), binary=most.endswith("i"))
     annotations = claim["metadata"].get("annotations", {})
     class_ = annotations.get("volume.beta.kubernetes.io/storage-class")
     class_ = class_ or claim["spec"].get("storageClassName")
     return used | ({f"{class_}{_CLASS}{k}": v for k, v in used.items()} if class_ else {})
 
 
-def _devices(spec: Object) -> Usage:
+def _resource_claim_usage(spec: Object) -> Usage:
     """Return a ResourceClaim's quota usage: the most devices it may get of each DeviceClass."""
     used: Usage = {}
     for request in spec.get("devices", {}).get("requests", ()):
         most: Usage = {}
         for each in request.get("firstAvailable") or [request.get("exactly", {})]:
             count = MAX_DEVICES if each.get("allocationMode") == "All" else each.get("count", 1)
-            most = _most(most, {f"{each.get('deviceClassName')}{_DEVICES}": str(count)})
-        used = add(used, most)
+            most = _max_usage(most, {f"{each.get('deviceClassName')}{_DEVICES}": str(count)})
+        used = add_usage(used, most)
     return used
 
 
-def missing(obj: Object, names: Iterable[str]) -> str:
+def missing_resources_error(obj: Object, names: Iterable[str]) -> str:
     """Return the quota error for a pod whose containers omit CPU or memory that `names` limit.
 
     `names` are the resources in a ResourceQuota. The result is "" if nothing is missing, or if the
@@ -196,7 +200,9 @@ def in_scope(kind: Kind, obj: Object, quota: Object) -> bool:
 def _has_scope(kind: Kind, obj: Object, wanted: Object) -> bool:
     scope = wanted["scopeName"]
     if kind == kinds.PERSISTENT_VOLUME_CLAIM:
-        return scope == "VolumeAttributesClass" and _selects(wanted, _attributes_classes(obj))
+        return scope == "VolumeAttributesClass" and _scope_selector_matches(
+            wanted, _attributes_classes(obj)
+        )
     return kind == kinds.POD and _pod_has_scope(obj, scope, wanted)
 
 
@@ -204,7 +210,7 @@ def _pod_has_scope(pod: Object, scope: str, wanted: Object) -> bool:
     spec = pod["spec"]
     if scope == "PriorityClass":
         name = spec.get("priorityClassName")
-        return _selects(wanted, [name] if name else [])
+        return _scope_selector_matches(wanted, [name] if name else [])
     ends = spec.get("activeDeadlineSeconds") is not None
     best_effort = pod.get("status", {}).get("qosClass") == "BestEffort"
     scopes: dict[str, bool] = {
@@ -212,7 +218,7 @@ def _pod_has_scope(pod: Object, scope: str, wanted: Object) -> bool:
         "NotTerminating": not ends,
         "BestEffort": best_effort,
         "NotBestEffort": not best_effort,
-        "CrossNamespacePodAffinity": _looks_abroad(spec.get("affinity", {})),
+        "CrossNamespacePodAffinity": _has_cross_namespace_affinity(spec.get("affinity", {})),
     }
     return scopes.get(scope, False)
 
@@ -227,7 +233,7 @@ def _attributes_classes(claim: Object) -> list[str]:
     return [name for name in names if name]
 
 
-def _selects(wanted: Object, names: Sequence[str]) -> bool:
+def _scope_selector_matches(wanted: Object, names: Sequence[str]) -> bool:
     """Tell whether a quota's scope selector matches one of the classes that an object names."""
     scope, operator = wanted["scopeName"], wanted["operator"]
     selector = selector_from({}, [(scope, operator, wanted.get("values", []))])
@@ -236,7 +242,7 @@ def _selects(wanted: Object, names: Sequence[str]) -> bool:
     )
 
 
-def _looks_abroad(affinity: Object) -> bool:
+def _has_cross_namespace_affinity(affinity: Object) -> bool:
     """Tell whether a term of (anti-)affinity is about pods of other namespaces."""
     for part in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(part, {})
@@ -248,18 +254,18 @@ def _looks_abroad(affinity: Object) -> bool:
     return False
 
 
-def add(one: Mapping[str, str], more: Mapping[str, str], sign: int = 1) -> Usage:
+def add_usage(one: Mapping[str, str], more: Mapping[str, str], sign: int = 1) -> Usage:
     """Add two sets of resource amounts by name, or with `sign=-1` subtract the second."""
     total = dict(one)
     for name, amount in more.items():
         before = total.get(name, "0")
-        value = amount_of(before) + sign * amount_of(amount)
+        value = quantity_value(before) + sign * quantity_value(amount)
         binary = (amount if before == "0" else before).endswith("i")
-        total[name] = _written(value, binary=binary)
+        total[name] = _format_quantity(value, binary=binary)
     return total
 
 
-def _written(amount: Fraction, *, binary: bool) -> str:
+def _format_quantity(amount: Fraction, *, binary: bool) -> str:
     if binary and amount.denominator == 1 and amount % 1024 == 0:
-        return quantity(f"{amount.numerator // 1024}Ki")
-    return quantity(f"{-(-amount.numerator * 10**9 // amount.denominator)}n")
+        return canonical_quantity(f"{amount.numerator // 1024}Ki")
+    return canonical_quantity(f"{-(-amount.numerator * 10**9 // amount.denominator)}n")

@@ -10,14 +10,14 @@ from wherry.api import Object, kinds, local_path
 from wherry.api.errors import Cause
 from wherry.api.objects.storage import BETA_CLASS, IS_DEFAULT_CLASS
 from wherry.api.volumes.claim_hold import NEXT
-from wherry.kinds.columns import UNSET, Cell, Obj, columns, field, flag, name_of
+from wherry.kinds.columns import UNSET, Cell, Obj, boolean_cell, build_columns, field_cell, name_of
 from wherry.kinds.pod import defaults
 from wherry.kinds.pod.scheduling import validate_node_selector
-from wherry.kinds.pod.volume_source import OLD_VOLUMES, PERSISTENT, check_portal
+from wherry.kinds.pod.volume_source import OLD_VOLUMES, PERSISTENT, check_iscsi_portal
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import amount_of, unchanged
+from wherry.kinds.rules.formats import check_immutable, quantity_value
 from wherry.kinds.rules.table import (
     LABEL,
     QUALIFIED,
@@ -27,11 +27,11 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Check,
+    FieldTest,
     Required,
-    Rules,
-    Test,
+    RuleTable,
     one_of,
-    under,
+    prefix_rows,
 )
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import (
@@ -39,8 +39,8 @@ from wherry.kinds.volume_claim_spec import (
     check_access_modes,
     check_size,
     ignored_data_source,
-    mirrored,
     validate_claim_spec,
+    with_mirrored_data_source,
 )
 
 _CLAIM_IS_FIXED = (
@@ -74,16 +74,16 @@ _FINAL_LABELS: Final = {
 }
 
 
-def _amounts(path: str, amounts: Object) -> list[Cause]:
+def _check_amounts(path: str, amounts: Object) -> list[Cause]:
     detail = "must be a valid resource quantity"
     return [
-        fields.invalid(f"{path}[{name}]", floor(amount_of(shown)), detail)
+        fields.invalid(f"{path}[{name}]", floor(quantity_value(shown)), detail)
         for name, shown in amounts.items()
-        if amount_of(shown) < 0
+        if quantity_value(shown) < 0
     ]
 
 
-def _resized(path: str, name: str) -> list[Cause]:
+def _check_resized_resource_name(path: str, name: str) -> list[Cause]:
     """Check a resource name in a claim's resize status: `storage`, or an extended resource."""
     if wrong := QUALIFIED(path, name):
         return wrong
@@ -91,28 +91,30 @@ def _resized(path: str, name: str) -> list[Cause]:
     return one_of("storage")(path, name) if native else []
 
 
-def _allocated(path: str, amounts: Object) -> list[Cause]:
+def _check_allocated_resources(path: str, amounts: Object) -> list[Cause]:
     return [
         cause
         for name, shown in amounts.items()
-        for cause in _resized(path, name) or _amounts(path, {name: shown})
+        for cause in _check_resized_resource_name(path, name) or _check_amounts(path, {name: shown})
     ]
 
 
-def _resize_states(path: str, states: Object) -> list[Cause]:
+def _check_resize_statuses(path: str, states: Object) -> list[Cause]:
     """Check `allocatedResourceStatuses`; for a bad state, Kubernetes shows the resource's name."""
     wrong: list[Cause] = []
     for name, state in states.items():
-        wrong += _resized(path, name)
+        wrong += _check_resized_resource_name(path, name)
         if state not in _RESIZE_STATES:
             wrong.append(fields.unsupported(path, name, _RESIZE_STATES))
     return wrong
 
 
-def _settle_data_source(claim: Object, was: Object) -> None:
+def _normalize_data_source(claim: Object, was: Object) -> None:
     spec = claim.get("spec", {})
     ignored = ignored_data_source(spec, was)
-    claim["spec"] = mirrored({key: value for key, value in spec.items() if key not in ignored})
+    claim["spec"] = with_mirrored_data_source(
+        {key: value for key, value in spec.items() if key not in ignored}
+    )
 
 
 class PersistentVolumeClaimStrategy(Strategy):
@@ -121,22 +123,22 @@ class PersistentVolumeClaimStrategy(Strategy):
     defaults = Defaults(
         made={"spec": defaults.CLAIM_SPEC, "status": Defaults(empty={"phase": "Pending"})}
     )
-    rules = Rules(("spec", validate_claim_spec))
-    status_rules = Rules(
-        ("status.capacity", _amounts),
-        ("status.allocatedResourceStatuses", _resize_states),
-        ("status.allocatedResources", _allocated),
+    rules = RuleTable(("spec", validate_claim_spec))
+    status_rules = RuleTable(
+        ("status.capacity", _check_amounts),
+        ("status.allocatedResourceStatuses", _check_resize_statuses),
+        ("status.allocatedResources", _check_allocated_resources),
     )
 
     def prepare_create(self, obj: Object) -> None:
         """Drop the status, and make `dataSource` and `dataSourceRef` agree."""
         super().prepare_create(obj)
-        _settle_data_source(obj, {})
+        _normalize_data_source(obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the stored status, and make `dataSource` and `dataSourceRef` agree."""
         super().prepare_update(new, old)
-        _settle_data_source(new, old.get("spec", {}))
+        _normalize_data_source(new, old.get("spec", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Default `status.phase` to Pending."""
@@ -144,17 +146,22 @@ class PersistentVolumeClaimStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse spec changes, except binding the claim and resizing a bound one."""
-        was, is_ = mirrored(old.get("spec", {})), new["spec"]
+        was, is_ = with_mirrored_data_source(old.get("spec", {})), new["spec"]
         bound = old.get("status", {}).get("phase") == "Bound"
-        wrong = _class_annotation(new, old)
-        if _fixed(is_, was, bound=bound) != _fixed(was, was, bound=bound):
+        wrong = _check_class_annotation_update(new, old)
+        if _immutable_claim_spec(is_, was, bound=bound) != _immutable_claim_spec(
+            was, was, bound=bound
+        ):
             wrong.append(fields.forbidden("spec", _CLAIM_IS_FIXED))
-        size, has = _size(is_), old.get("status", {}).get("capacity", {}).get("storage", "0")
-        if size < _size(was) and size <= amount_of(has):
+        size, has = (
+            _requested_storage(is_),
+            old.get("status", {}).get("capacity", {}).get("storage", "0"),
+        )
+        if size < _requested_storage(was) and size <= quantity_value(has):
             detail = "field can not be less than status.capacity"
             wrong.append(fields.forbidden("spec.resources.requests.storage", detail))
-        wrong += unchanged("", is_, was, "volumeMode")
-        return wrong + _attributes(is_, old)
+        wrong += check_immutable("", is_, was, "volumeMode")
+        return wrong + _check_attributes_class_update(is_, old)
 
     def warnings(self, obj: Object) -> list[str]:
         """Warn of an ignored data source, and of the deprecated storage class annotation."""
@@ -165,7 +172,7 @@ class PersistentVolumeClaimStrategy(Strategy):
         return found
 
 
-def _class_annotation(new: Object, old: Object) -> list[Cause]:
+def _check_class_annotation_update(new: Object, old: Object) -> list[Cause]:
     """Refuse a change of the deprecated annotation that names a claim's storage class."""
     now, was = (obj["metadata"].get("annotations", {}).get(BETA_CLASS, "") for obj in (new, old))
     if now == was:
@@ -173,7 +180,7 @@ def _class_annotation(new: Object, old: Object) -> list[Cause]:
     return [fields.invalid(f"metadata.annotations.{BETA_CLASS}", now, fields.IMMUTABLE)]
 
 
-def _fixed(spec: Object, was: Object, *, bound: bool) -> Object:
+def _immutable_claim_spec(spec: Object, was: Object, *, bound: bool) -> Object:
     """Return the immutable part of a claim's spec, given the stored spec `was`."""
     fixed = dict(spec)
     if not was.get("volumeName"):
@@ -189,7 +196,7 @@ def _fixed(spec: Object, was: Object, *, bound: bool) -> Object:
     return fixed
 
 
-def _attributes(is_: Object, old: Object) -> list[Cause]:
+def _check_attributes_class_update(is_: Object, old: Object) -> list[Cause]:
     """Refuse to clear `volumeAttributesClassName` once a class is in effect."""
     at, field = "spec.volumeAttributesClassName", "volumeAttributesClassName"
     current = "currentVolumeAttributesClassName"
@@ -203,29 +210,31 @@ def _attributes(is_: Object, old: Object) -> list[Cause]:
     return [fields.forbidden(at, f"update to {what} is forbidden when status.{current} is not nil")]
 
 
-def _size(spec: Object) -> Fraction:
-    return amount_of(spec.get("resources", {}).get("requests", {}).get("storage", "0"))
+def _requested_storage(spec: Object) -> Fraction:
+    return quantity_value(spec.get("resources", {}).get("requests", {}).get("storage", "0"))
 
 
-def _capacity(path: str, capacity: Object) -> list[Cause]:
+def _check_capacity(path: str, capacity: Object) -> list[Cause]:
     wrong = [] if capacity else [fields.required(path)]
     if "storage" not in capacity or len(capacity) > 1:
         wrong.append(fields.unsupported(path, capacity, ["storage"]))
     for name, shown in capacity.items():
-        wrong += _amounts(path, {name: shown}) + check_size(f"{path}[{name}]", shown)
+        wrong += _check_amounts(path, {name: shown}) + check_size(f"{path}[{name}]", shown)
     return wrong
 
 
-def _endpoints_namespace(path: str, name: str) -> list[Cause]:
+def _check_endpoints_namespace(path: str, name: str) -> list[Cause]:
     detail = "if the endpointnamespace is set, it must be a valid namespace name"
     return LABEL(path, name) if name else [fields.invalid(path, name, detail)]
 
 
-_SECRET_NAMESPACE: Final = Rules(("secretRef.namespace", REQUIRED))
+_SECRET_NAMESPACE: Final = RuleTable(("secretRef.namespace", REQUIRED))
 _NAMESPACES: Final[Mapping[str, Check]] = {
-    "azureFile": Rules(("secretNamespace", Test(bool, lambda path, _: [fields.required(path)]))),
+    "azureFile": RuleTable(
+        ("secretNamespace", FieldTest(bool, lambda path, _: [fields.required(path)]))
+    ),
     "cinder": _SECRET_NAMESPACE,
-    "glusterfs": Rules(("endpointsNamespace", _endpoints_namespace)),
+    "glusterfs": RuleTable(("endpointsNamespace", _check_endpoints_namespace)),
     "storageos": _SECRET_NAMESPACE,
 }
 """Checks that these sources of a PersistentVolume, which has no namespace, name the namespace of
@@ -243,7 +252,7 @@ def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
     if first in _NAMESPACES:
         wrong += _NAMESPACES[first](at, spec[first])
     if first == "iscsi":
-        wrong += check_portal(path, name, spec["iscsi"])
+        wrong += check_iscsi_portal(path, name, spec["iscsi"])
     if first == "local" and "nodeAffinity" not in spec:
         wrong.append(fields.required(f"{path}.nodeAffinity", "Local volume requires node affinity"))
     detail = "may not specify more than 1 volume type"
@@ -253,7 +262,7 @@ def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
     ]
 
 
-def _source(_: str, volume: Object) -> list[Cause]:
+def _check_volume_source(_: str, volume: Object) -> list[Cause]:
     return check_source("spec", volume["spec"], volume["metadata"].get("name", ""))
 
 
@@ -261,7 +270,7 @@ def _source_of(spec: Object) -> Object:
     return {kind: value for kind, value in spec.items() if kind in PERSISTENT}
 
 
-def _recycled(path: str, spec: Object) -> list[Cause]:
+def _forbid_recycling_root(path: str, spec: Object) -> list[Cause]:
     root = normpath(spec.get("hostPath", {}).get("path", "")).strip("/") == ""
     if not root or spec.get("persistentVolumeReclaimPolicy") != "Recycle":
         return []
@@ -269,7 +278,7 @@ def _recycled(path: str, spec: Object) -> list[Cause]:
     return [fields.forbidden(f"{path}.persistentVolumeReclaimPolicy", detail)]
 
 
-def _attributes_class(path: str, spec: Object) -> list[Cause]:
+def _check_attributes_class(path: str, spec: Object) -> list[Cause]:
     if "volumeAttributesClassName" not in spec:
         return []
     wrong = _ATTRIBUTES_CLASS(path, spec)
@@ -279,7 +288,7 @@ def _attributes_class(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-_ATTRIBUTES_CLASS = Rules(
+_ATTRIBUTES_CLASS = RuleTable(
     ("volumeAttributesClassName", Required("an empty string is disallowed"), SUBDOMAIN)
 )
 
@@ -314,27 +323,27 @@ class PersistentVolumeStrategy(Strategy):
             "status": Defaults(empty={"phase": "Pending"}),
         }
     )
-    rules = Rules(
+    rules = RuleTable(
         ("spec.accessModes", REQUIRED, check_access_modes),
-        ("spec.capacity", STRUCT, _capacity),
+        ("spec.capacity", STRUCT, _check_capacity),
         ("spec.persistentVolumeReclaimPolicy", one_of("Delete", "Recycle", "Retain")),
         (
             "spec.nodeAffinity.required",
             Required("must specify required node constraints", may_be_empty=True),
             validate_node_selector,
         ),
-        ("", _source),
-        ("spec", _recycled),
+        ("", _check_volume_source),
+        ("spec", _forbid_recycling_root),
         ("spec.storageClassName?", SUBDOMAIN),
-        *under("spec", VOLUME_MODE),
-        ("spec", _attributes_class),
+        *prefix_rows("spec", VOLUME_MODE),
+        ("spec", _check_attributes_class),
     )
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Default `status.phase` to Pending."""
         new.setdefault("status", {}).setdefault("phase", "Pending")
 
-    def date(self, new: Object, old: Object | None, now: str) -> None:
+    def set_timestamps(self, new: Object, old: Object | None, now: str) -> None:
         """Set `lastPhaseTransitionTime` when the phase changes, unless the client has set it."""
         status, was = new.get("status", {}), (old or {}).get("status", {})
         stated, since = (each.get("lastPhaseTransitionTime") for each in (status, was))
@@ -354,11 +363,13 @@ class PersistentVolumeStrategy(Strategy):
         if NEXT in notes and local_path.owner(notes) and "local" in was and "local" in is_:
             was = was | {"local": is_["local"], "nodeAffinity": is_.get("nodeAffinity", {})}
         wrong: list[Cause] = []
-        if _expandable(_source_of(is_), _source_of(was)) != _source_of(was):
+        if _comparable_source(_source_of(is_), _source_of(was)) != _source_of(was):
             detail = "spec.persistentvolumesource is immutable after creation"
             wrong.append(fields.forbidden("spec.persistentvolumesource", detail))
-        wrong += unchanged("", is_, was, "volumeMode")
-        if "nodeAffinity" in was and not _same_nodes(is_.get("nodeAffinity"), was["nodeAffinity"]):
+        wrong += check_immutable("", is_, was, "volumeMode")
+        if "nodeAffinity" in was and not _same_node_affinity(
+            is_.get("nodeAffinity"), was["nodeAffinity"]
+        ):
             detail = f"{fields.IMMUTABLE}, except for updating from beta label to GA"
             wrong.append(fields.invalid("nodeAffinity", is_.get("nodeAffinity"), detail))
         if "volumeAttributesClassName" in was and "volumeAttributesClassName" not in is_:
@@ -368,7 +379,7 @@ class PersistentVolumeStrategy(Strategy):
         return wrong
 
 
-def _expandable(new: Object, old: Object) -> Object:
+def _comparable_source(new: Object, old: Object) -> Object:
     """Return a PersistentVolume's `new` source, adjusted for comparison with the `old` one.
 
     The CSI `controllerExpandSecretRef` is left out if `old` has none, since only that field may be
@@ -380,7 +391,7 @@ def _expandable(new: Object, old: Object) -> Object:
     return {**new, "csi": {k: v for k, v in new["csi"].items() if k != field}}
 
 
-def _same_nodes(new: Any, old: Any) -> bool:
+def _same_node_affinity(new: Any, old: Any) -> bool:
     """Tell whether two node affinities are equal, allowing beta labels to become their GA names."""
     if isinstance(old, dict) and isinstance(new, dict):
         if old.keys() != new.keys():
@@ -388,11 +399,11 @@ def _same_nodes(new: Any, old: Any) -> bool:
         return all(
             new[k] == old[k] or (k == "key" and _FINAL_LABELS.get(old[k]) == new[k])
             if not isinstance(old[k], (dict, list))
-            else _same_nodes(new[k], old[k])
+            else _same_node_affinity(new[k], old[k])
             for k in old
         )
     if isinstance(old, list) and isinstance(new, list):
-        return len(old) == len(new) and all(map(_same_nodes, new, old))
+        return len(old) == len(new) and all(map(_same_node_affinity, new, old))
     return bool(new == old)
 
 
@@ -409,11 +420,11 @@ def check_parameters(path: str, parameters: Mapping[str, str]) -> list[Cause]:
     return wrong
 
 
-def _lower_name(path: str, name: str) -> list[Cause]:
-    return names.check(path, name.lower(), names.qualified_name)
+def _check_lowercased_name(path: str, name: str) -> list[Cause]:
+    return names.check(path, name.lower(), names.qualified_name_errors)
 
 
-def _topologies(path: str, terms: list[Object]) -> list[Cause]:
+def _check_allowed_topologies(path: str, terms: list[Object]) -> list[Cause]:
     """Refuse duplicate and empty terms in `allowedTopologies`."""
     seen: set[frozenset[object]] = {frozenset()}
     wrong: list[Cause] = []
@@ -430,14 +441,14 @@ class StorageClassStrategy(Strategy):
     """Defaults and validates a StorageClass."""
 
     defaults = Defaults(absent={"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"})
-    rules = Rules(
-        ("provisioner", REQUIRED, _lower_name),
+    rules = RuleTable(
+        ("provisioner", REQUIRED, _check_lowercased_name),
         ("parameters", check_parameters),
         ("reclaimPolicy?", one_of("Delete", "Retain")),
         ("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
-        ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED, Rules(("[]", UNIQUE))),
+        ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED, RuleTable(("[]", UNIQUE))),
         ("allowedTopologies[].matchLabelExpressions[].key", TEXT, QUALIFIED, UNIQUE),
-        ("allowedTopologies", _topologies),
+        ("allowedTopologies", _check_allowed_topologies),
     )
     fixed = ("volumeBindingMode",)
 
@@ -459,33 +470,33 @@ _SHORT_MODES = {
 }
 
 
-def _modes(path: str) -> Cell:
-    found = field(path, ())
+def _access_modes_cell(path: str) -> Cell:
+    found = field_cell(path, ())
     return lambda obj, now: ",".join(
         short for mode, short in _SHORT_MODES.items() if mode in found(obj, now)
     )
 
 
-def _phase(obj: Obj, _: float) -> str:
+def _phase_cell(obj: Obj, _: float) -> str:
     deleted = obj["metadata"].get("deletionTimestamp")
     return "Terminating" if deleted else str(obj.get("status", {}).get("phase", ""))
 
 
-def _class_of(obj: Obj, _: float) -> str:
+def _storage_class_cell(obj: Obj, _: float) -> str:
     annotated = (obj["metadata"].get("annotations") or {}).get(BETA_CLASS)
     return str(annotated or obj.get("spec", {}).get("storageClassName") or "")
 
 
-def _claimed_by(obj: Obj, _: float) -> str:
+def _claim_cell(obj: Obj, _: float) -> str:
     claim = obj.get("spec", {}).get("claimRef")
     return f"{claim.get('namespace', '')}/{claim.get('name', '')}" if claim else ""
 
 
-def _if_bound(cell: Cell) -> Cell:
+def _cell_if_bound(cell: Cell) -> Cell:
     return lambda obj, now: cell(obj, now) if obj.get("spec", {}).get("volumeName") else ""
 
 
-def _class_name(obj: Obj, _: float) -> str:
+def _class_name_cell(obj: Obj, _: float) -> str:
     annotations = obj["metadata"].get("annotations") or {}
     default = any(annotations.get(name) == "true" for name in IS_DEFAULT_CLASS)
     return f"{name_of(obj)} (default)" if default else name_of(obj)
@@ -497,14 +508,14 @@ ROWS = (
     Resource(
         kinds.PERSISTENT_VOLUME,
         PersistentVolumeStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Capacity", "spec.capacity.storage", "0"),
-            ("Access Modes", _modes("spec.accessModes")),
+            ("Access Modes", _access_modes_cell("spec.accessModes")),
             ("Reclaim Policy", "spec.persistentVolumeReclaimPolicy", ""),
-            ("Status", _phase),
-            ("Claim", _claimed_by),
-            ("StorageClass", _class_of),
+            ("Status", _phase_cell),
+            ("Claim", _claim_cell),
+            ("StorageClass", _storage_class_cell),
             _ATTRIBUTES,
             ("Reason", "status.reason", ""),
             "Age",
@@ -518,13 +529,13 @@ ROWS = (
     Resource(
         kinds.PERSISTENT_VOLUME_CLAIM,
         PersistentVolumeClaimStrategy(),
-        columns(
+        build_columns(
             "Name",
-            ("Status", _phase),
+            ("Status", _phase_cell),
             ("Volume", "spec.volumeName", ""),
-            ("Capacity", _if_bound(field("status.capacity.storage", "0"))),
-            ("Access Modes", _if_bound(_modes("status.accessModes"))),
-            ("StorageClass", _class_of),
+            ("Capacity", _cell_if_bound(field_cell("status.capacity.storage", "0"))),
+            ("Access Modes", _cell_if_bound(_access_modes_cell("status.accessModes"))),
+            ("StorageClass", _storage_class_cell),
             _ATTRIBUTES,
             "Age",
             _MODE,
@@ -537,12 +548,12 @@ ROWS = (
     Resource(
         kinds.STORAGE_CLASS,
         StorageClassStrategy(),
-        columns(
-            ("Name", _class_name),
+        build_columns(
+            ("Name", _class_name_cell),
             ("Provisioner", "provisioner", ""),
             ("ReclaimPolicy", "reclaimPolicy", "Delete"),
             ("VolumeBindingMode", "volumeBindingMode", "Immediate"),
-            ("AllowVolumeExpansion", flag("allowVolumeExpansion")),
+            ("AllowVolumeExpansion", boolean_cell("allowVolumeExpansion")),
             "Age",
         ),
         short_names=("sc",),

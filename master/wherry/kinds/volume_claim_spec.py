@@ -9,9 +9,9 @@ from typing import Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import amount_of
+from wherry.kinds.rules.formats import quantity_value
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import SUBDOMAIN, Required, Row, Rules, one_of
+from wherry.kinds.rules.table import SUBDOMAIN, Required, Row, RuleTable, one_of
 
 _MODES = ("ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod")
 _CLASSIC_SOURCES = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
@@ -27,28 +27,28 @@ def check_access_modes(path: str, modes: Sequence[str]) -> list[Cause]:
     return wrong
 
 
-def _requested(path: str, spec: Object) -> list[Cause]:
+def _check_storage_request(path: str, spec: Object) -> list[Cause]:
     requests, at = spec.get("resources", {}).get("requests", {}), f"{path}.resources[storage]"
     return check_size(at, requests["storage"]) if "storage" in requests else [fields.required(at)]
 
 
 def check_size(path: str, shown: str) -> list[Cause]:
     """Require a storage size above zero."""
-    if amount_of(shown) > 0:
+    if quantity_value(shown) > 0:
         return []
     return [fields.invalid(path, shown, "must be greater than zero")]
 
 
-def _source(path: str, source: Object) -> list[Cause]:
+def _check_data_source(path: str, source: Object) -> list[Cause]:
     wrong = [fields.required(f"{path}.{name}") for name in ("name", "kind") if not source.get(name)]
     group, kind = source.get("apiGroup", ""), source.get("kind", "")
     if group:
-        wrong += names.check(f"{path}.apiGroup", group, names.dns1123_subdomain)
+        wrong += names.check(f"{path}.apiGroup", group, names.dns1123_subdomain_errors)
     elif kind != "PersistentVolumeClaim":
         detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup"
         wrong.append(fields.invalid(path, kind, detail))
     if source.get("namespace"):
-        wrong += names.check(f"{path}.namespace", source["namespace"], names.dns1123_label)
+        wrong += names.check(f"{path}.namespace", source["namespace"], names.dns1123_label_errors)
     return wrong
 
 
@@ -73,7 +73,7 @@ def ignored_data_source(spec: Object, was: Object) -> dict[str, str]:
     return ignored
 
 
-def mirrored(spec: Object) -> Object:
+def with_mirrored_data_source(spec: Object) -> Object:
     """Return a PVC's `spec` with `dataSource` and `dataSourceRef` filled in from each other.
 
     A provisioner may read only one of the two. A source in another namespace is not copied.
@@ -85,7 +85,7 @@ def mirrored(spec: Object) -> Object:
     return {"dataSource": plain, "dataSourceRef": dict(plain)} | spec
 
 
-def _same_source(path: str, spec: Object) -> list[Cause]:
+def _check_data_sources_agree(path: str, spec: Object) -> list[Cause]:
     """Check that a PVC's `dataSource` and `dataSourceRef` name the same object.
 
     As in Kubernetes, the error quotes a field path in place of the value.
@@ -102,15 +102,15 @@ def _same_source(path: str, spec: Object) -> list[Cause]:
     return []
 
 
-validate_claim_spec: Final = Rules(
+validate_claim_spec: Final = RuleTable(
     ("accessModes", Required("at least 1 access mode is required")),
     ("selector", validate_label_selector),
     ("accessModes", check_access_modes),
-    ("", _requested),
+    ("", _check_storage_request),
     ("storageClassName?", SUBDOMAIN),
     VOLUME_MODE,
-    ("dataSource", _source),
-    ("dataSourceRef", _source),
-    ("", _same_source),
+    ("dataSource", _check_data_source),
+    ("dataSourceRef", _check_data_source),
+    ("", _check_data_sources_agree),
     ("volumeAttributesClassName?", SUBDOMAIN),
 )

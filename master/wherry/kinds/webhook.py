@@ -12,7 +12,7 @@ from wherry.kinds.admission_rule import (
     RULE_ROWS,
     SELECTORS,
 )
-from wherry.kinds.columns import Obj, columns, condition_of, count
+from wherry.kinds.columns import Obj, build_columns, condition_of, count_cell
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
@@ -27,9 +27,9 @@ from wherry.kinds.rules.table import (
     UNIQUE,
     Check,
     Required,
-    Rules,
+    RuleTable,
     one_of,
-    under,
+    prefix_rows,
 )
 from wherry.kinds.strategy import Strategy
 
@@ -43,14 +43,14 @@ _LOCAL = {
 _FORM = "; desired format: https://host[/path]"
 
 
-def _full_name(path: str, name: str) -> list[Cause]:
-    if reasons := names.dns1123_subdomain(name):
+def _check_webhook_name(path: str, name: str) -> list[Cause]:
+    if reasons := names.dns1123_subdomain_errors(name):
         return [fields.invalid(path, name, ",".join(reasons))]
     detail = "should be a domain with at least three segments separated by dots"
     return [] if name.count(".") >= 2 else [fields.invalid(path, name, detail)]
 
 
-def _timeout(path: str, seconds: int) -> list[Cause]:
+def _check_timeout(path: str, seconds: int) -> list[Cause]:
     detail = "the timeout value must be between 1 and 30 seconds"
     return [] if 1 <= seconds <= 30 else [fields.invalid(path, seconds, detail)]
 
@@ -63,19 +63,19 @@ def check_review_versions(path: str, versions: list[str]) -> list[Cause]:
         if version in versions[:index]:
             wrong.append(fields.invalid(at, version, "duplicate version"))
         else:
-            wrong += names.check(at, version, names.dns1035_label)
+            wrong += names.check(at, version, names.dns1035_label_errors)
     if not set(versions) & set(_REVIEWS):
         detail = f"must include at least one of {', '.join(_REVIEWS)}"
         wrong.append(fields.invalid(path, versions, detail))
     return wrong
 
 
-def _port(path: str, port: int) -> list[Cause]:
+def _check_port(path: str, port: int) -> list[Cause]:
     detail = f"port is not valid: {PORT_RANGE}"
     return [] if 1 <= port <= 65535 else [fields.invalid(path, port, detail)]
 
 
-def _url(path: str, text: str) -> list[Cause]:
+def _check_url(path: str, text: str) -> list[Cause]:
     try:
         url = urlsplit(text)
     except ValueError as error:
@@ -91,14 +91,14 @@ def _url(path: str, text: str) -> list[Cause]:
     return [fields.invalid(path, part, detail) for part, bad, detail in parts if bad]
 
 
-def _url_path(path: str, text: str) -> list[Cause]:
+def _check_url_path(path: str, text: str) -> list[Cause]:
     if text == "/":
         return []
     if text == "//":
         return [fields.invalid(path, text, "segment[0] may not be empty")]
     wrong = [] if text.startswith("/") else [fields.invalid(path, text, "must start with a '/'")]
     for index, segment in enumerate(text.removeprefix("/").removesuffix("/").split("/")):
-        reasons = [f": {reason}" for reason in names.dns1123_subdomain(segment)]
+        reasons = [f": {reason}" for reason in names.dns1123_subdomain_errors(segment)]
         wrong += [
             fields.invalid(path, text, f"segment[{index}]{reason}")
             for reason in (reasons if segment else [" may not be empty"])
@@ -106,12 +106,12 @@ def _url_path(path: str, text: str) -> list[Cause]:
     return wrong
 
 
-_CLIENT = Rules(
-    ("url", _url),
+_CLIENT = RuleTable(
+    ("url", _check_url),
     ("service.name", Required("service name is required")),
     ("service.namespace", Required("service namespace is required")),
-    ("service.port", _port),
-    ("service.path?", _url_path),
+    ("service.port", _check_port),
+    ("service.path?", _check_url_path),
 )
 
 
@@ -139,11 +139,11 @@ class WebhookConfigurationStrategy(Strategy):
     unconditional_update = False
     any_finalizer = True
     defaults = Defaults(within={"webhooks": _WEBHOOK})
-    rules = Rules(
-        *under(
+    rules = RuleTable(
+        *prefix_rows(
             "webhooks[]",
-            ("name", REQUIRED, _full_name),
-            *under("rules[]", *RULE_ROWS),
+            ("name", REQUIRED, _check_webhook_name),
+            *prefix_rows("rules[]", *RULE_ROWS),
             ("failurePolicy", one_of("Fail", "Ignore")),
             MATCH_POLICY,
             (
@@ -151,7 +151,7 @@ class WebhookConfigurationStrategy(Strategy):
                 Required("must specify one of None, NoneOnDryRun", may_be_empty=True),
                 one_of("None", "NoneOnDryRun"),
             ),
-            ("timeoutSeconds", _timeout),
+            ("timeoutSeconds", _check_timeout),
             *SELECTORS,
             ("reinvocationPolicy", one_of("IfNeeded", "Never")),
             ("clientConfig", STRUCT, check_client_config),
@@ -165,7 +165,7 @@ class WebhookConfigurationStrategy(Strategy):
         )
     )
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Count a change of `webhooks` as a new generation; these kinds have no spec."""
         return new.get("webhooks") != old.get("webhooks")
 
@@ -180,11 +180,11 @@ class MutatingWebhookConfigurationStrategy(WebhookConfigurationStrategy):
             hook.setdefault("reinvocationPolicy", "Never")
 
 
-def _name(_: str, obj: Object) -> list[Cause]:
+def _check_api_service_name(_: str, obj: Object) -> list[Cause]:
     spec, name = obj["spec"], obj["metadata"].get("name", "")
     wanted = f"{spec.get('version', '')}.{spec.get('group', '')}"
     wrong: list[Cause] = []
-    if name and name != wanted and not names.path_segment(name):
+    if name and name != wanted and not names.path_segment_errors(name):
         detail = f'must be `spec.version+"."+spec.group`: "{wanted}"'
         wrong.append(fields.invalid("metadata.name", name, detail))
     if not spec.get("group") and spec.get("version") != "v1":
@@ -193,12 +193,12 @@ def _name(_: str, obj: Object) -> list[Cause]:
     return wrong
 
 
-def _priority(most: int) -> Check:
+def _priority_check(most: int) -> Check:
     detail = f"must be positive and less than {most}"
     return lambda path, value: [] if 0 < value <= most else [fields.invalid(path, value, detail)]
 
 
-def _server(path: str, spec: Object) -> list[Cause]:
+def _check_api_service_tls(path: str, spec: Object) -> list[Cause]:
     """Check an APIService's `caBundle` and `insecureSkipTLSVerify`; a local one has neither."""
     bundle, at = spec.get("caBundle", ""), f"{path}.insecureSkipTLSVerify"
     trusted = spec.get("insecureSkipTLSVerify", False)
@@ -222,34 +222,36 @@ class APIServiceStrategy(Strategy):
     unconditional_update = False
     status_metadata = ()
     any_finalizer = True
-    check_name = staticmethod(names.path_segment)
+    check_name = staticmethod(names.path_segment_errors)
     first_status: ClassVar[Object] = {}
     defaults = Defaults(made={"spec": Defaults(within={"service": Defaults(absent={"port": 443})})})
-    rules = Rules(
-        ("", _name),
+    rules = RuleTable(
+        ("", _check_api_service_name),
         ("spec.group?", SUBDOMAIN),
         ("spec.version", TEXT, LABEL_1035),
-        ("spec.groupPriorityMinimum", NUMBER, _priority(20000)),
-        ("spec.versionPriority", NUMBER, _priority(1000)),
+        ("spec.groupPriorityMinimum", NUMBER, _priority_check(20000)),
+        ("spec.versionPriority", NUMBER, _priority_check(1000)),
         ("spec.service.namespace", REQUIRED),
         ("spec.service.name", REQUIRED),
-        ("spec.service.port", _port),
-        ("spec", _server),
+        ("spec.service.port", _check_port),
+        ("spec", _check_api_service_tls),
     )
-    status_rules = Rules(("status.conditions[].status", TEXT, one_of("True", "False", "Unknown")))
+    status_rules = RuleTable(
+        ("status.conditions[].status", TEXT, one_of("True", "False", "Unknown"))
+    )
 
-    def date(self, new: Object, old: Object | None, now: str) -> None:
+    def set_timestamps(self, new: Object, old: Object | None, now: str) -> None:
         """Mark a new local APIService, one without `spec.service`, as Available."""
         if old is None and "service" not in new["spec"]:
             new["status"] = {"conditions": [_LOCAL | {"lastTransitionTime": now}]}
 
 
-def _service(obj: Obj, _: float) -> str:
+def _service_cell(obj: Obj, _: float) -> str:
     service = obj.get("spec", {}).get("service")
     return f"{service.get('namespace', '')}/{service.get('name', '')}" if service else "Local"
 
 
-def _available(obj: Obj, _: float) -> str:
+def _available_cell(obj: Obj, _: float) -> str:
     condition = condition_of(obj, "Available")
     if condition is None:
         return "Unknown"
@@ -258,7 +260,7 @@ def _available(obj: Obj, _: float) -> str:
 
 
 _EXTENSIONS = ("api-extensions",)
-_COLUMNS = columns("Name", ("Webhooks:integer", count("webhooks")), "Age")
+_COLUMNS = build_columns("Name", ("Webhooks:integer", count_cell("webhooks")), "Age")
 ROWS = (
     Resource(
         kinds.MUTATING_WEBHOOK_CONFIGURATION,
@@ -277,7 +279,7 @@ ROWS = (
     Resource(
         kinds.API_SERVICE,
         APIServiceStrategy(),
-        columns("Name", ("Service", _service), ("Available", _available), "Age"),
+        build_columns("Name", ("Service", _service_cell), ("Available", _available_cell), "Age"),
         storage_prefix="/registry/apiregistration.k8s.io/apiservices/",
         categories=_EXTENSIONS,
         subresources=(STATUS,),

@@ -9,17 +9,24 @@ from typing import Any, ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import SELECTOR, TEMPLATE, Obj, columns, labels_text, of_containers
+from wherry.kinds.columns import (
+    SELECTOR,
+    TEMPLATE,
+    Obj,
+    build_columns,
+    containers_cell,
+    labels_text,
+)
 from wherry.kinds.pod.defaults import default_template
-from wherry.kinds.pod.gated import drop_gated_below
-from wherry.kinds.pod.spec import validate_endless_template, validate_template
-from wherry.kinds.pod.warnings import warn_of_template
+from wherry.kinds.pod.gated import drop_gated_fields_at
+from wherry.kinds.pod.spec import validate_long_running_template, validate_template
+from wherry.kinds.pod.warnings import pod_template_warnings
 from wherry.kinds.resource import ALL, SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import check_int_or_percent, is_zero, not_negative
+from wherry.kinds.rules.formats import check_int_or_percent, check_not_negative, is_zero
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
-from wherry.kinds.rules.table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, Rules
+from wherry.kinds.rules.table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, RuleTable
 from wherry.kinds.strategy import Strategy
 
 _TEMPLATES = "deprecated.daemonset.template.generation"
@@ -29,7 +36,7 @@ _REPLICATED = Defaults(made={"spec": Defaults(absent={"replicas": 1})})
 _QUARTERS = Defaults(absent={"maxUnavailable": "25%", "maxSurge": "25%"})
 
 
-class Templated(Strategy):
+class TemplatedStrategy(Strategy):
     """The base strategy of kinds with a pod template; it drops feature-gated pod fields."""
 
     pod_spec: ClassVar[str] = "spec.template.spec"
@@ -37,15 +44,15 @@ class Templated(Strategy):
     def prepare_create(self, obj: Object) -> None:
         """Drop the status, and the pod's fields whose feature gates are off."""
         super().prepare_create(obj)
-        drop_gated_below(self.pod_spec, obj, {})
+        drop_gated_fields_at(self.pod_spec, obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the stored status; drop feature-gated pod fields that the old template lacks."""
         super().prepare_update(new, old)
-        drop_gated_below(self.pod_spec, new, old)
+        drop_gated_fields_at(self.pod_spec, new, old)
 
 
-class Workload(Templated):
+class WorkloadStrategy(TemplatedStrategy):
     """The base strategy of kinds that have a selector and a pod template."""
 
     generation = True
@@ -69,12 +76,14 @@ class Workload(Templated):
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of a name that is no valid host name, and of problems in the pod template."""
         template = obj.get("spec", {}).get("template", {})
-        return [*names.warn_of_host_name(obj), *warn_of_template("spec.template", template)]
+        return [*names.host_name_warnings(obj), *pod_template_warnings("spec.template", template)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Check that the status counts are not negative and do not exceed their totals."""
         status, was = new.get("status", {}), old.get("status", {})
-        wrong = not_negative("status", status, *self.counts, "observedGeneration", "collisionCount")
+        wrong = check_not_negative(
+            "status", status, *self.counts, "observedGeneration", "collisionCount"
+        )
         wrong += [
             fields.invalid(f"status.{share}", status.get(share, 0), _MORE.format("status.replicas"))
             for share in self.shares
@@ -90,7 +99,7 @@ class Workload(Templated):
         return wrong
 
 
-def validate_owned(spec: Object, word: str, unread: str) -> tuple[list[Cause], bool]:
+def validate_workload_selector(spec: Object, word: str, unread: str) -> tuple[list[Cause], bool]:
     """Check a workload's `selector`, and that it matches the labels of its pod template.
 
     Args:
@@ -108,7 +117,7 @@ def validate_owned(spec: Object, word: str, unread: str) -> tuple[list[Cause], b
     if wrong:
         return [*wrong, fields.invalid("spec.selector", selector, unread)], False
     if is_empty_selector(selector):
-        return [refuse_empty_selector(selector, word)], True
+        return [empty_selector_error(selector, word)], True
     return check_labels_selected(spec, selector), True
 
 
@@ -117,52 +126,56 @@ def is_empty_selector(selector: Object) -> bool:
     return not selector.get("matchLabels") and not selector.get("matchExpressions")
 
 
-def refuse_empty_selector(selector: Object, word: str) -> Cause:
+def empty_selector_error(selector: Object, word: str) -> Cause:
     """Return the error for an empty selector, which would select every pod."""
     return fields.invalid("spec.selector", selector, f"empty selector is invalid for {word}")
 
 
 def check_labels_selected(spec: Object, selector: Object | None) -> list[Cause]:
     """Check that a valid selector matches the pod template's labels; None matches nothing."""
-    if selector is not None and compile_selector(selector).matches(_labels(spec) or {}):
+    if selector is not None and compile_selector(selector).matches(
+        _pod_template_labels(spec) or {}
+    ):
         return []
-    return [fields.invalid("spec.template.metadata.labels", _labels(spec), _MISMATCH)]
+    return [fields.invalid("spec.template.metadata.labels", _pod_template_labels(spec), _MISMATCH)]
 
 
-def _labels(spec: Object) -> dict[str, str] | None:
+def _pod_template_labels(spec: Object) -> dict[str, str] | None:
     labels: dict[str, str] | None = spec.get("template", {}).get("metadata", {}).get("labels")
     return labels
 
 
-def _owned_by(owner: str) -> Check:
+def _template_check_for(owner: str) -> Check:
     """Return the check of a pod template that needs `restartPolicy: Always`."""
-    return lambda path, template: validate_endless_template(path, template, owner)
+    return lambda path, template: validate_long_running_template(path, template, owner)
 
 
-def _selected(_: str, spec: Object) -> list[Cause]:
+def _check_selector_and_template(_: str, spec: Object) -> list[Cause]:
     """Check the `selector` and pod `template` of a Deployment or ReplicaSet.
 
     As in Kubernetes, the errors say "deployment" for both kinds.
     """
-    wrong, readable = validate_owned(spec, "deployment", "invalid label selector")
+    wrong, readable = validate_workload_selector(spec, "deployment", "invalid label selector")
     return wrong + _FOR_EVER("spec", spec) if readable else wrong
 
 
-_FOR_EVER = Rules(("template", _owned_by("ReplicaSet")))
+_FOR_EVER = RuleTable(("template", _template_check_for("ReplicaSet")))
 
 
 _REPLICAS = ("replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas")
 
 
-class ReplicaSetStrategy(Workload):
+class ReplicaSetStrategy(WorkloadStrategy):
     """Defaults and validates a ReplicaSet."""
 
     first_status: ClassVar[Object] = {"replicas": 0}
     defaults = _REPLICATED
     counts = (*_REPLICAS, "terminatingReplicas")
     shares = _REPLICAS[1:]
-    rules = Rules(
-        ("spec.replicas", NOT_NEGATIVE), ("spec.minReadySeconds", NOT_NEGATIVE), ("spec", _selected)
+    rules = RuleTable(
+        ("spec.replicas", NOT_NEGATIVE),
+        ("spec.minReadySeconds", NOT_NEGATIVE),
+        ("spec", _check_selector_and_template),
     )
 
     def prepare_create(self, obj: Object) -> None:
@@ -177,26 +190,26 @@ class ReplicaSetStrategy(Workload):
             super().prepare_create(obj)
 
 
-def _plain_selector(_: str, spec: Object) -> list[Cause]:
+def _check_label_map_selector(_: str, spec: Object) -> list[Cause]:
     if not spec.get("selector") or "template" not in spec:
         return []
     return check_labels_selected(spec, {"matchLabels": spec["selector"]})
 
 
-class ReplicationControllerStrategy(Workload):
+class ReplicationControllerStrategy(WorkloadStrategy):
     """Defaults and validates a ReplicationController, whose selector is a mutable label map."""
 
     first_status: ClassVar[Object] = {"replicas": 0}
     counts = _REPLICAS
     shares = _REPLICAS[1:]
     fixed = ()
-    rules = Rules(
+    rules = RuleTable(
         ("spec.minReadySeconds", NOT_NEGATIVE),
         ("spec.selector", REQUIRED),
         ("spec.replicas", NOT_NEGATIVE),
         ("spec.template", PRESENT),
-        ("spec", _plain_selector),
-        ("spec.template", _owned_by("ReplicationController")),
+        ("spec", _check_label_map_selector),
+        ("spec.template", _template_check_for("ReplicationController")),
     )
 
     def default(self, obj: Object) -> None:
@@ -206,7 +219,7 @@ class ReplicationControllerStrategy(Workload):
         if "template" not in spec:
             return
         default_template(spec["template"])
-        labels = _labels(spec)
+        labels = _pod_template_labels(spec)
         if labels:
             if not spec.get("selector"):
                 spec["selector"] = dict(labels)
@@ -214,12 +227,12 @@ class ReplicationControllerStrategy(Workload):
                 obj["metadata"]["labels"] = dict(labels)
 
 
-def _rolling_deployment(spec: Object) -> None:
+def _default_deployment_strategy(spec: Object) -> None:
     if spec["strategy"]["type"] == "RollingUpdate":
         _QUARTERS.apply(spec["strategy"].setdefault("rollingUpdate", {}))
 
 
-def _rollout(path: str, strategy: Object) -> list[Cause]:
+def _check_deployment_strategy(path: str, strategy: Object) -> list[Cause]:
     kind = strategy["type"]
     if kind == "Recreate":
         if "rollingUpdate" in strategy:
@@ -228,27 +241,27 @@ def _rollout(path: str, strategy: Object) -> list[Cause]:
         return []
     if kind != "RollingUpdate":
         return [fields.unsupported(path, strategy, ("Recreate", "RollingUpdate"))]
-    return _rolling(f"{path}.rollingUpdate", strategy["rollingUpdate"])
+    return _check_rolling_update(f"{path}.rollingUpdate", strategy["rollingUpdate"])
 
 
-def _rolling(path: str, rolling: Object) -> list[Cause]:
+def _check_rolling_update(path: str, rolling: Object) -> list[Cause]:
     unavailable, surge = rolling["maxUnavailable"], rolling["maxSurge"]
     wrong = check_int_or_percent(f"{path}.maxUnavailable", unavailable, most_percent=100)
     wrong += check_int_or_percent(f"{path}.maxSurge", surge)
-    if is_nothing(unavailable) and is_nothing(surge):
+    if is_zero_or_invalid(unavailable) and is_zero_or_invalid(surge):
         detail = "may not be 0 when `maxSurge` is 0"
         wrong.append(fields.invalid(f"{path}.maxUnavailable", unavailable, detail))
     return wrong
 
 
-def is_nothing(value: int | str) -> bool:
+def is_zero_or_invalid(value: int | str) -> bool:
     """Tell whether a number or percentage is zero; one that cannot be parsed counts as zero."""
     if isinstance(value, str) and not (value.endswith("%") and value[:-1].isdecimal()):
         return not re.fullmatch("[-+]?0*[1-9][0-9]*", value)
     return is_zero(value)
 
 
-def _deadline(path: str, spec: Object) -> list[Cause]:
+def _check_progress_deadline(path: str, spec: Object) -> list[Cause]:
     deadline = spec["progressDeadlineSeconds"]
     if deadline > spec.get("minReadySeconds", 0):
         return []
@@ -256,7 +269,7 @@ def _deadline(path: str, spec: Object) -> list[Cause]:
     return [fields.invalid(f"{path}.progressDeadlineSeconds", deadline, detail)]
 
 
-class DeploymentStrategy(Workload):
+class DeploymentStrategy(WorkloadStrategy):
     """Defaults and validates a Deployment."""
 
     status_metadata = ("annotations", "finalizers", "ownerReferences")
@@ -270,7 +283,7 @@ class DeploymentStrategy(Workload):
                     "progressDeadlineSeconds": 600,
                 },
                 made={"strategy": Defaults(empty={"type": "RollingUpdate"})},
-                then=_rolling_deployment,
+                then=_default_deployment_strategy,
             )
         }
     )
@@ -283,40 +296,40 @@ class DeploymentStrategy(Workload):
         "terminatingReplicas",
     )
     shares = ("updatedReplicas", "readyReplicas", "availableReplicas")
-    rules = Rules(
+    rules = RuleTable(
         ("spec.replicas", NOT_NEGATIVE),
-        ("spec", _selected),
-        ("spec.strategy", _rollout),
+        ("spec", _check_selector_and_template),
+        ("spec.strategy", _check_deployment_strategy),
         ("spec.minReadySeconds", NOT_NEGATIVE),
         ("spec.revisionHistoryLimit", NOT_NEGATIVE),
         ("spec.progressDeadlineSeconds", NOT_NEGATIVE),
-        ("spec", _deadline),
+        ("spec", _check_progress_deadline),
     )
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Raise a Deployment's generation for changed annotations too: ReplicaSets copy them."""
         noted = [obj["metadata"].get("annotations") for obj in (new, old)]
-        return noted[0] != noted[1] or super().is_change(new, old)
+        return noted[0] != noted[1] or super().bumps_generation(new, old)
 
 
-def _rolling_daemons(spec: Object) -> None:
+def _default_daemon_set_strategy(spec: Object) -> None:
     if spec["updateStrategy"]["type"] == "RollingUpdate":
         rolling = spec["updateStrategy"].setdefault("rollingUpdate", {})
         rolling.setdefault("maxUnavailable", 1)
         rolling.setdefault("maxSurge", 0)
 
 
-def _daemon_selector(path: str, spec: Object) -> list[Cause]:
+def _check_daemon_set_selector(path: str, spec: Object) -> list[Cause]:
     """Check a DaemonSet's selector; a missing one is reported as not matching the template."""
     selector, at = spec.get("selector"), f"{path}.selector"
     wrong = [] if selector is None else validate_label_selector(at, selector)
     wrong = wrong or check_labels_selected(spec, selector)
     if selector is None or not is_empty_selector(selector):
         return wrong
-    return [*wrong, refuse_empty_selector(selector, "daemonset")]
+    return [*wrong, empty_selector_error(selector, "daemonset")]
 
 
-def _daemon_update(path: str, strategy: Object) -> list[Cause]:
+def _check_daemon_set_strategy(path: str, strategy: Object) -> list[Cause]:
     kind, at = strategy["type"], f"{path}.rollingUpdate"
     if kind == "OnDelete":
         return []
@@ -326,16 +339,16 @@ def _daemon_update(path: str, strategy: Object) -> list[Cause]:
     unavailable, surge = rolling["maxUnavailable"], rolling["maxSurge"]
     wrong = check_int_or_percent(f"{at}.maxUnavailable", unavailable, most_percent=100)
     wrong += check_int_or_percent(f"{at}.maxSurge", surge, most_percent=100)
-    if is_nothing(unavailable) and is_nothing(surge):
+    if is_zero_or_invalid(unavailable) and is_zero_or_invalid(surge):
         detail = "cannot be 0 when maxSurge is 0"
         wrong.append(fields.required(f"{at}.maxUnavailable", detail))
-    elif not is_nothing(unavailable) and not is_nothing(surge):
+    elif not is_zero_or_invalid(unavailable) and not is_zero_or_invalid(surge):
         detail = "may not be set when maxUnavailable is non-zero"
         wrong.append(fields.invalid(f"{at}.maxSurge", surge, detail))
     return wrong
 
 
-class DaemonSetStrategy(Workload):
+class DaemonSetStrategy(WorkloadStrategy):
     """Defaults and validates a DaemonSet."""
 
     first_status: ClassVar[Object] = {
@@ -349,7 +362,7 @@ class DaemonSetStrategy(Workload):
             "spec": Defaults(
                 absent={"revisionHistoryLimit": 10},
                 made={"updateStrategy": Defaults(empty={"type": "RollingUpdate"})},
-                then=_rolling_daemons,
+                then=_default_daemon_set_strategy,
             )
         }
     )
@@ -362,11 +375,11 @@ class DaemonSetStrategy(Workload):
         "numberAvailable",
         "numberUnavailable",
     )
-    rules = Rules(
-        ("spec", _daemon_selector),
-        ("spec.template", _owned_by("DaemonSet")),
+    rules = RuleTable(
+        ("spec", _check_daemon_set_selector),
+        ("spec.template", _template_check_for("DaemonSet")),
         ("spec.minReadySeconds", NOT_NEGATIVE),
-        ("spec.updateStrategy", _daemon_update),
+        ("spec.updateStrategy", _check_daemon_set_strategy),
         ("spec.revisionHistoryLimit", NOT_NEGATIVE),
     )
 
@@ -382,40 +395,40 @@ class DaemonSetStrategy(Workload):
     def prepare_create(self, obj: Object) -> None:
         """Set the template generation annotation to 1, or keep that of a restored DaemonSet."""
         super().prepare_create(obj)
-        _note_templates(obj, _templates(obj))
+        _set_template_generation(obj, _template_generation(obj))
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Increment the template generation if the template changes; clients cannot set it."""
         super().prepare_update(new, old)
         self.default(new)  # the stored template has its defaults
         changed = new["spec"]["template"] != old["spec"]["template"]
-        _note_templates(new, _templates(old) + changed)
+        _set_template_generation(new, _template_generation(old) + changed)
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Keep the stored template generation annotation."""
         if any(_TEMPLATES in obj["metadata"].get("annotations", ()) for obj in (new, old)):
-            _note_templates(new, _templates(old))
+            _set_template_generation(new, _template_generation(old))
 
 
-def _templates(obj: Object) -> int:
+def _template_generation(obj: Object) -> int:
     """Return a DaemonSet's template generation; 1 if an earlier release did not record it."""
     noted = obj["metadata"].get("annotations", {}).get(_TEMPLATES, "")
     return max(int(noted), 1) if re.fullmatch("[0-9]{1,18}", noted) else 1
 
 
-def _note_templates(obj: Object, count: int) -> None:
+def _set_template_generation(obj: Object, count: int) -> None:
     meta = obj["metadata"]
     meta["annotations"] = meta.get("annotations", {}) | {_TEMPLATES: str(count)}
 
 
-class PodTemplateStrategy(Templated):
+class PodTemplateStrategy(TemplatedStrategy):
     """Defaults and validates an object of the kind PodTemplate."""
 
     pod_spec = "template.spec"
     generation = True
-    rules = Rules(("template", validate_template))
+    rules = RuleTable(("template", validate_template))
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Count a change of `template` as a new generation; a PodTemplate has no spec."""
         return new.get("template") != old.get("template")
 
@@ -423,17 +436,17 @@ class PodTemplateStrategy(Templated):
         default_template(obj.setdefault("template", {}))
 
 
-def ready_of_wanted(obj: Obj, _: float) -> str:
+def ready_replicas_cell(obj: Obj, _: float) -> str:
     """Return a workload's READY cell for `kubectl get`: ready and desired replicas, as `1/3`."""
     ready = obj.get("status", {}).get("readyReplicas", 0)
     return f"{ready}/{obj.get('spec', {}).get('replicas', 0)}"
 
 
-def _template_labels(obj: Obj, _: float) -> str:
+def _template_labels_cell(obj: Obj, _: float) -> str:
     return labels_text((obj.get("template") or {}).get("metadata", {}).get("labels"))
 
 
-def _daemon_nodes(obj: Obj, _: float) -> str:
+def _node_selector_cell(obj: Obj, _: float) -> str:
     pod = (obj.get("spec", {}).get("template") or {}).get("spec") or {}
     return labels_text(pod.get("nodeSelector"))
 
@@ -450,7 +463,7 @@ ROWS = (
     Resource(
         kinds.REPLICATION_CONTROLLER,
         ReplicationControllerStrategy(),
-        columns(
+        build_columns(
             *_REPLICA_COLUMNS,
             ("Selector+", lambda obj, _: labels_text(obj.get("spec", {}).get("selector"))),
         ),
@@ -464,25 +477,25 @@ ROWS = (
     Resource(
         kinds.POD_TEMPLATE,
         PodTemplateStrategy(),
-        columns(
+        build_columns(
             "Name",
-            ("Containers", of_containers("template", "name")),
-            ("Images", of_containers("template", "image")),
-            ("Pod Labels", _template_labels),
+            ("Containers", containers_cell("template", "name")),
+            ("Images", containers_cell("template", "image")),
+            ("Pod Labels", _template_labels_cell),
         ),
         returns_deleted=True,
     ),
     Resource(
         kinds.DAEMON_SET,
         DaemonSetStrategy(),
-        columns(
+        build_columns(
             "Name",
             ("Desired:integer", "status.desiredNumberScheduled", 0),
             ("Current:integer", "status.currentNumberScheduled", 0),
             ("Ready:integer", "status.numberReady", 0),
             ("Up-to-date:integer", "status.updatedNumberScheduled", 0),
             ("Available:integer", "status.numberAvailable", 0),
-            ("Node Selector", _daemon_nodes),
+            ("Node Selector", _node_selector_cell),
             "Age",
             *TEMPLATE,
             SELECTOR,
@@ -495,9 +508,9 @@ ROWS = (
     Resource(
         kinds.DEPLOYMENT,
         DeploymentStrategy(),
-        columns(
+        build_columns(
             "Name",
-            ("Ready", ready_of_wanted),
+            ("Ready", ready_replicas_cell),
             ("Up-to-date", "status.updatedReplicas", 0),
             ("Available", "status.availableReplicas", 0),
             "Age",
@@ -512,7 +525,7 @@ ROWS = (
     Resource(
         kinds.REPLICA_SET,
         ReplicaSetStrategy(),
-        columns(*_REPLICA_COLUMNS, SELECTOR),
+        build_columns(*_REPLICA_COLUMNS, SELECTOR),
         short_names=("rs",),
         categories=ALL,
         subresources=(STATUS, SCALE),

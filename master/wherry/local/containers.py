@@ -12,7 +12,7 @@ from wherry.api.errors import ConfigError
 from wherry.local import image, network, proxy
 from wherry.local.cluster import LocalCluster, Say
 from wherry.local.layout import CLUSTER, FOUNDER, LOOPBACK, full_name, is_machine
-from wherry.local.record import DIGEST, PROXY, Record
+from wherry.local.record import DIGEST, PROXY, SettingsRecord
 
 _SYSTEM: Final = (
     *("/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/usr", "/var"),  # noqa: S108  # a machine's
@@ -21,7 +21,7 @@ _SYSTEM: Final = (
 """Where the engine and a machine's own programs write."""
 
 
-def free_port(port: int = 0, remedy: str = "choose another", address: str = LOOPBACK) -> int:
+def find_free_port(port: int = 0, remedy: str = "choose another", address: str = LOOPBACK) -> int:
     """Return `port` if nothing listens there; for 0, any such port.
 
     Raises:
@@ -38,14 +38,14 @@ def free_port(port: int = 0, remedy: str = "choose another", address: str = LOOP
         return int(attempt.getsockname()[1])
 
 
-def outdated(cluster: LocalCluster, record: Record) -> list[str]:
+def outdated_containers(cluster: LocalCluster, record: SettingsRecord) -> list[str]:
     """Return the parts whose containers are not as `record` asks, or not asked for at all."""
     found = []
     for part, container in cluster.containers.items():
         digest = container["Config"]["Labels"].get(DIGEST)
         if digest is None and record.generation == 0:
             continue  # the record was read from this container
-        if part not in record.spec.parts or digest != record.digest(part):
+        if part not in record.spec.container_names or digest != record.container_digest(part):
             found.append(part)
     return found
 
@@ -61,7 +61,9 @@ def files_outside_volume(cluster: LocalCluster, part: str) -> list[str]:
     return sorted(str(path) for path in leaves if not any(map(path.is_relative_to, kept)))
 
 
-def check_host(cluster: LocalCluster, record: Record, parts: Sequence[str], remedy: str) -> None:
+def check_host(
+    cluster: LocalCluster, record: SettingsRecord, parts: Sequence[str], remedy: str
+) -> None:
     """Refuse to start `parts` while the host lacks a mounted path, or has a port in use.
 
     Raises:
@@ -70,14 +72,14 @@ def check_host(cluster: LocalCluster, record: Record, parts: Sequence[str], reme
     held = {
         int(binding["HostPort"])
         for part, container in cluster.containers.items()
-        if cluster.status(part) in ("running", "paused")
+        if cluster.container_status(part) in ("running", "paused")
         for bindings in (container["HostConfig"]["PortBindings"] or {}).values()
         for binding in bindings
     }
     for part in parts:
         for address, port in record.spec.ports_of(part):
             if port.host not in held:
-                free_port(port.host, remedy, address)
+                find_free_port(port.host, remedy, address)
         for mount in record.spec.mounts_of(part):
             if not Path(mount.host).exists():  # Docker would create it, for root
                 other = "; variables and the engine's named volumes are not supported"
@@ -91,33 +93,35 @@ def check_host(cluster: LocalCluster, record: Record, parts: Sequence[str], reme
                 )
 
 
-def start(cluster: LocalCluster, record: Record, parts: Sequence[str], say: Say) -> None:
+def start_containers(
+    cluster: LocalCluster, record: SettingsRecord, parts: Sequence[str], say: Say
+) -> None:
     """Start these containers; those that are missing or outdated are created first.
 
     Raises:
         WherryError: the host or the engine lacks something.
     """
-    engine, old = cluster.engine, outdated(cluster, record)
+    engine, old = cluster.engine, outdated_containers(cluster, record)
     cluster.unpause(parts)
-    old = [part for part in old if part in parts or part not in record.spec.parts]
+    old = [part for part in old if part in parts or part not in record.spec.container_names]
     old += [part for part in parts if part not in old and _has_old_proxy(cluster, part, say)]
     new = [part for part in parts if part in old or part not in cluster.containers]
-    stopped = [part for part in parts if part in new or not cluster.runs(part)]
+    stopped = [part for part in parts if part in new or not cluster.is_running(part)]
     check_host(cluster, record, stopped, "stop the program or the cluster that uses it")
     if new:
         _require_image(cluster, record, say)
-    if stopped and network.restore(engine, cluster.name, IPv4Network(record.subnet)):
-        _reconnect(cluster, record)
+    if stopped and network.restore_network(engine, cluster.name, IPv4Network(record.subnet)):
+        _reconnect_network(cluster, record)
     if old:
         say(f"replacing {', '.join(old)}")
         cluster.stop(old)
         engine.run("container", "rm", *cluster.full_names(old))
     if missing := [part for part in new if part not in old]:
         say(f"starting {', '.join(missing)} in {engine.program}")
-    for name in proxy.on_loopback(os.environ)[:1] if new else ():
+    for name in proxy.loopback_proxy_variables(os.environ)[:1] if new else ():
         say(f"warning: machines cannot reach a proxy on loopback, so they do not get ${name}")
     for part in new:
-        _create(cluster, record, part)
+        _create_container(cluster, record, part)
     if stopped:
         engine.run("start", *cluster.full_names(stopped))
     if stopped or old:
@@ -125,7 +129,7 @@ def start(cluster: LocalCluster, record: Record, parts: Sequence[str], say: Say)
     cluster.remove_old_settings()
 
 
-def require_data(cluster: LocalCluster) -> None:
+def require_first_master_volume(cluster: LocalCluster) -> None:
     """Refuse a cluster without its first master's volume: that master would found another one.
 
     Raises:
@@ -140,9 +144,9 @@ def require_data(cluster: LocalCluster) -> None:
 
 def _has_old_proxy(cluster: LocalCluster, part: str, say: Say) -> bool:
     """Tell whether a stopped machine is to be replaced because the shell's proxy has changed."""
-    if not is_machine(part) or part not in cluster.containers or cluster.runs(part):
+    if not is_machine(part) or part not in cluster.containers or cluster.is_running(part):
         return False
-    now = proxy.digest(os.environ)
+    now = proxy.proxy_digest(os.environ)
     if cluster.containers[part]["Config"]["Labels"].get(PROXY, now) == now:
         return False
     if files := files_outside_volume(cluster, part):
@@ -150,19 +154,19 @@ def _has_old_proxy(cluster: LocalCluster, part: str, say: Say) -> bool:
     return not files
 
 
-def _require_image(cluster: LocalCluster, record: Record, say: Say) -> None:
+def _require_image(cluster: LocalCluster, record: SettingsRecord, say: Say) -> None:
     """Build the node image again if a prune has removed it; the engine pulls any other."""
     if not record.image.startswith(image.REPOSITORY) or cluster.engine.has_image(record.image):
         return
-    if record.image != image.own_name(record.base):
+    if record.image != image.node_image_name(record.base):
         raise ConfigError(
             f"the cluster's image {record.image} is gone. Its data is there: 'wherry local upgrade "
             f"{cluster.name}' starts it with this Wherry"
         )
-    image.node_image(cluster.engine, record.base, say)
+    image.ensure_node_image(cluster.engine, record.base, say)
 
 
-def _reconnect(cluster: LocalCluster, record: Record) -> None:
+def _reconnect_network(cluster: LocalCluster, record: SettingsRecord) -> None:
     """Attach containers to a network that was created again: Docker knows it by its old id."""
     if cluster.engine.is_podman:
         return
@@ -172,18 +176,18 @@ def _reconnect(cluster: LocalCluster, record: Record) -> None:
         cluster.engine.run("network", "connect", f"--ip={record.addresses[part]}", *names)
 
 
-def _create(cluster: LocalCluster, record: Record, part: str) -> None:
+def _create_container(cluster: LocalCluster, record: SettingsRecord, part: str) -> None:
     engine, volume = cluster.engine, full_name(cluster.name, part)
     if volume not in cluster.volumes:
         engine.run("volume", "create", f"--label={CLUSTER}={cluster.name}", volume)
         cluster.volumes.add(volume)
     options = [
-        f"--label={DIGEST}={record.digest(part)}",
-        f"--label={PROXY}={proxy.digest(os.environ)}",
-        f"--volume={record.volume}:/etc/wherry-local:ro",
+        f"--label={DIGEST}={record.container_digest(part)}",
+        f"--label={PROXY}={proxy.proxy_digest(os.environ)}",
+        f"--volume={record.settings_volume}:/etc/wherry-local:ro",
         f"--env=LOCAL_HOST={engine.host_alias or record.gateway}",
-        *(f"--env={name}" for name in proxy.variables(os.environ)),
+        *(f"--env={name}" for name in proxy.proxy_variable_names(os.environ)),
     ]
     if engine.is_podman:
         options.append("--http-proxy=false")  # or it hands on a proxy on loopback too
-    engine.run("create", *options, *record.arguments(part, podman=engine.is_podman))
+    engine.run("create", *options, *record.create_arguments(part, podman=engine.is_podman))

@@ -23,7 +23,7 @@ class EngineError(WherryError):
 
 
 @dataclass(frozen=True, slots=True)
-class Engine:
+class ContainerEngine:
     """A container engine that has answered; a `program` named docker may be Podman.
 
     `host_alias` is its name for the user's computer, if it runs in a virtual machine there.
@@ -42,7 +42,9 @@ class Engine:
         """
         what = f"'{self.program} {arguments[0]}'"
         try:
-            done = self._call(arguments, input=stdin, capture_output=True, timeout=timeout_s)
+            done = self._run_subprocess(
+                arguments, input=stdin, capture_output=True, timeout=timeout_s
+            )
         except subprocess.TimeoutExpired as error:
             raise EngineError(f"{what} did not finish within {timeout_s:g} s") from error
         if done.returncode:
@@ -50,30 +52,36 @@ class Engine:
             raise EngineError(f"{what} failed: {said}")
         return done.stdout
 
-    def show(self, *arguments: str) -> bool:
+    def run_with_output(self, *arguments: str) -> bool:
         """Run a command with its output on our stderr, and tell whether it has succeeded."""
-        return not self._call(arguments, stdin=subprocess.DEVNULL, stdout=sys.stderr).returncode
+        return not self._run_subprocess(
+            arguments, stdin=subprocess.DEVNULL, stdout=sys.stderr
+        ).returncode
 
     def inspect(self, kind: str, *names: str) -> list[dict[str, Any]]:
         """Return the engine's descriptions of containers, volumes or networks."""
         return list(json.loads(self.run(kind, "inspect", *names))) if names else []
 
-    def labelled(self, kind: str, label: str) -> list[str]:
+    def list_labelled(self, kind: str, label: str) -> list[str]:
         """Return the containers, volumes or networks with a label, given as KEY or KEY=VALUE."""
         stopped_too = ("--all",) if kind == "container" else ()
         return self.run(kind, "ls", *stopped_too, "--quiet", f"--filter=label={label}").split()
 
-    def describe(self, kind: str, label: str) -> list[dict[str, Any]]:
+    def inspect_labelled(self, kind: str, label: str) -> list[dict[str, Any]]:
         """Inspect all that has a label; again, if another command removes something meanwhile."""
         for _ in range(_LISTINGS - 1):
             with suppress(EngineError):
-                return self.inspect(kind, *self.labelled(kind, label))
-        return self.inspect(kind, *self.labelled(kind, label))
+                return self.inspect(kind, *self.list_labelled(kind, label))
+        return self.inspect(kind, *self.list_labelled(kind, label))
 
     def has_image(self, name: str) -> bool:
-        return not self._call(("image", "inspect", "--", name), capture_output=True).returncode
+        return not self._run_subprocess(
+            ("image", "inspect", "--", name), capture_output=True
+        ).returncode
 
-    def _call(self, arguments: tuple[str, ...], **how: Any) -> subprocess.CompletedProcess[str]:
+    def _run_subprocess(
+        self, arguments: tuple[str, ...], **how: Any
+    ) -> subprocess.CompletedProcess[str]:
         # Nodes do not work on an emulated processor.
         how["env"] = {k: v for k, v in os.environ.items() if k != "DOCKER_DEFAULT_PLATFORM"}
         try:
@@ -84,7 +92,9 @@ class Engine:
             raise EngineError(f"cannot run {self.program}: {error.strerror}") from error
 
 
-def engines(wanted: str | None, *, rootless_too: bool = False) -> Iterator[Engine]:
+def available_engines(
+    wanted: str | None, *, rootless_too: bool = False
+) -> Iterator[ContainerEngine]:
     """Yield the engines that answer, Docker first, or only the `wanted` one.
 
     Raises:
@@ -93,7 +103,7 @@ def engines(wanted: str | None, *, rootless_too: bool = False) -> Iterator[Engin
     reasons, found = [], set[bool]()
     for program in [wanted] if wanted else PROGRAMS:
         try:
-            engine = _ask(program)
+            engine = _probe_engine(program)
         except EngineError as error:
             reasons.append(str(error))
             continue
@@ -110,18 +120,24 @@ def engines(wanted: str | None, *, rootless_too: bool = False) -> Iterator[Engin
         raise ConfigError("no container engine can be used:\n  " + "\n  ".join(reasons))
 
 
-def _ask(program: str) -> Engine:
+def _probe_engine(program: str) -> ContainerEngine:
     if not shutil.which(program):
         raise EngineError(f"{program} is not installed")
     try:
-        info = json.loads(Engine(program).run("info", "--format={{json .}}", timeout_s=_INFO_S))
+        info = json.loads(
+            ContainerEngine(program).run("info", "--format={{json .}}", timeout_s=_INFO_S)
+        )
     except ValueError as error:
         raise EngineError(f"cannot read the output of '{program} info': {error}") from error
     in_vm = platform.system() != "Linux" or info.get("OperatingSystem") == "Docker Desktop"
     if "host" in info:
         rootless, alias = info["host"]["security"]["rootless"], "host.containers.internal"
-        return Engine(program, is_podman=True, rootless=rootless, host_alias=alias if in_vm else "")
+        return ContainerEngine(
+            program, is_podman=True, rootless=rootless, host_alias=alias if in_vm else ""
+        )
     if errors := info.get("ServerErrors"):  # before Docker 23, with the exit code 0
         raise EngineError(f"'{program} info' failed: {errors[0]}")
     rootless = "name=rootless" in (info.get("SecurityOptions") or ())
-    return Engine(program, rootless=rootless, host_alias="host.docker.internal" if in_vm else "")
+    return ContainerEngine(
+        program, rootless=rootless, host_alias="host.docker.internal" if in_vm else ""
+    )

@@ -9,7 +9,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.local import layout
-from wherry.local.layout import Mount, Spec, UpArg
+from wherry.local.layout import HostMount, LocalClusterSpec, UpArg
 from wherry.machine import addons
 from wherry.process.command import read_flags
 from wherry.process.flags import Flag
@@ -20,7 +20,7 @@ _PORT: Final = click.IntRange(1, 65535)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFlags:
-    """The flags that make a `Spec`; None or () where none is given."""
+    """The flags that make a `LocalClusterSpec`; None or () where none is given."""
 
     masters: Annotated[
         int | None,
@@ -66,7 +66,7 @@ class ClusterFlags:
     ] = None
 
 
-def merge(spec: Spec, flags: ClusterFlags) -> Spec:
+def merge_flags(spec: LocalClusterSpec, flags: ClusterFlags) -> LocalClusterSpec:
     """Return `spec` with the flags that are given.
 
     A list is extended. A new item replaces one for the same port, path or setting, and an empty
@@ -80,19 +80,23 @@ def merge(spec: Spec, flags: ClusterFlags) -> Spec:
         spec,
         masters=flags.masters or spec.masters,
         nodes=spec.nodes if flags.nodes is None else flags.nodes,
-        enable=tuple(sorted(set(_extend(spec.enable, names, str, str)))),
-        publish=_extend(spec.publish, flags.publish, layout.parse_publish, lambda p: p.host),
-        mounts=_extend(spec.mounts, flags.mount, _parse_mount, lambda m: (m.inside, m.machines)),
-        up_args=_extend(spec.up_args, flags.up_arg, _parse_up_arg, _setting),
+        enable=tuple(sorted(set(_extend_list_flag(spec.enable, names, str, str)))),
+        publish=_extend_list_flag(
+            spec.publish, flags.publish, layout.parse_publish, lambda p: p.host
+        ),
+        mounts=_extend_list_flag(
+            spec.mounts, flags.mount, _parse_mount, lambda m: (m.inside, m.machines)
+        ),
+        up_args=_extend_list_flag(spec.up_args, flags.up_arg, _parse_up_arg, _up_arg_key),
         registry_port=flags.registry or spec.registry_port,
         api_port=flags.api_port or spec.api_port,
         api_address=spec.api_address if flags.api_address is None else flags.api_address,
     )
-    layout.validate(merged)
+    layout.validate_spec(merged)
     return merged
 
 
-def check_change(old: Spec, new: Spec) -> None:
+def check_edit_allowed(old: LocalClusterSpec, new: LocalClusterSpec) -> None:
     """Refuse what `edit` cannot do.
 
     Raises:
@@ -110,7 +114,7 @@ def check_change(old: Spec, new: Spec) -> None:
         )
 
 
-def read_file(create: click.Command, path: Path) -> dict[str, object]:
+def read_flags_file(create: click.Command, path: Path) -> dict[str, object]:
     """Read a file whose keys are `name` and the flags of `create`; paths begin at its folder."""
     found = read_flags(click.Command("", params=[*create.params, click.Option(["--name"])]), path)
     if "mount" in found:
@@ -119,7 +123,7 @@ def read_file(create: click.Command, path: Path) -> dict[str, object]:
     return found
 
 
-def _extend(
+def _extend_list_flag(
     kept: Sequence[T], texts: Sequence[str], parse: Callable[[str], T], key: Callable[[T], Hashable]
 ) -> tuple[T, ...]:
     given = [parse(text) for text in texts if text]
@@ -130,7 +134,7 @@ def _extend(
     return (*staying, *(each for each in given if each not in kept))
 
 
-def _parse_mount(text: str, folder: Path | None = None) -> Mount:
+def _parse_mount(text: str, folder: Path | None = None) -> HostMount:
     return layout.parse_mount(text, str(folder or Path.cwd()), str(Path.home()))
 
 
@@ -140,15 +144,15 @@ def _parse_up_arg(text: str) -> UpArg:
 
     found = layout.parse_up_arg(text)
     try:
-        values = up.parse([f"--{found.text}"])
+        values = up.parse_up_arguments([f"--{found.text}"])
         if found.flag != "config" and not found.flag.startswith("datastore-"):
-            up.build(values)
+            up.build_settings(values)
     except click.UsageError as error:
         raise ConfigError(f"--up-arg {text!r}: {error.format_message()}") from error
     return found
 
 
-def _setting(argument: UpArg) -> tuple[str, str]:
+def _up_arg_key(argument: UpArg) -> tuple[str, str]:
     """Return what an `--up-arg` sets, such as `kubelet-arg=max-pods`, and for which machines."""
     if argument.flag.endswith("-arg"):
         return "=".join(argument.text.split("=")[:2]), argument.machines

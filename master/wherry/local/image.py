@@ -15,9 +15,9 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.local import proxy
-from wherry.local.engine import Engine, engines
-from wherry.machine.image_archive import append
-from wherry.machine.install.software import for_extras, own_files
+from wherry.local.engine import ContainerEngine, available_engines
+from wherry.machine.image_archive import append_to_archive
+from wherry.machine.install.software import requirements_for_extras, wherry_package_files
 from wherry.system import release
 
 BASE: Final = "docker.io/library/debian:12-slim"
@@ -30,14 +30,14 @@ def build_context() -> dict[str, bytes]:
     """Return the files from which the node image is built, by their paths."""
     files = {
         f"site/{name.as_posix()}": source.read_bytes()
-        for source, name in own_files()
+        for source, name in wherry_package_files()
         if source.suffix != ".pyc"
     }
     own = metadata.distribution("wherry")
     texts = {
         f"site/wherry/system/{release.FILE.name}": release.format_file(),
         f"site/wherry-{own.version}.dist-info/METADATA": own.read_text("METADATA") or "",
-        "requirements.txt": "\n".join(for_extras(own.requires or [], _EXTRAS)),
+        "requirements.txt": "\n".join(requirements_for_extras(own.requires or [], _EXTRAS)),
         "constraints.txt": "\n".join(map("==".join, sorted(release.tested_versions().items()))),
     }
     files |= {name: text.encode() for name, text in texts.items()}
@@ -47,7 +47,7 @@ def build_context() -> dict[str, bytes]:
     return files | {"Dockerfile": files["site/wherry/local/node_image/Dockerfile"]}
 
 
-def own_name(base: str) -> str:
+def node_image_name(base: str) -> str:
     """Return the name of this Wherry's node image, which changes with its content."""
     content = hashlib.sha256(base.encode())
     for path, data in sorted(build_context().items()):
@@ -57,26 +57,26 @@ def own_name(base: str) -> str:
 
 def own_version() -> str:
     """Return this Wherry's version and revision as one word, such as 0.4.0+5c1e90b2."""
-    return _one_word(release.describe())
+    return _version_as_word(release.version_string())
 
 
-def version_in(engine: Engine, image: str) -> str:
+def image_version(engine: ContainerEngine, image: str) -> str:
     """Return the version of the Wherry in a node image, in the form of `own_version`."""
     said = engine.run("run", "--rm", "--network=none", "--entrypoint=wherry", image, "version")
-    return _one_word(said.partition("\n")[0].removeprefix("wherry "))
+    return _version_as_word(said.partition("\n")[0].removeprefix("wherry "))
 
 
-def _one_word(described: str) -> str:
+def _version_as_word(described: str) -> str:
     return described.replace(" (", "+").removesuffix(")")
 
 
-def node_image(engine: Engine, base: str, say: Callable[[str], None]) -> str:
+def ensure_node_image(engine: ContainerEngine, base: str, say: Callable[[str], None]) -> str:
     """Return the name of the node image of this Wherry, which is built if the engine lacks it.
 
     Raises:
         ConfigError: the build has failed; its output is on stderr.
     """
-    name = own_name(base)
+    name = node_image_name(base)
     if engine.has_image(name):
         return name
     say(f"building {name}; the first build takes a few minutes")
@@ -85,8 +85,11 @@ def node_image(engine: Engine, base: str, say: Callable[[str], None]) -> str:
             file = Path(folder, path)
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_bytes(data)
-        given = [f"--build-arg={each}" for each in (f"BASE={base}", *proxy.variables(os.environ))]
-        if not engine.show("build", "--force-rm", *given, "-t", name, folder):
+        given = [
+            f"--build-arg={each}"
+            for each in (f"BASE={base}", *proxy.proxy_variable_names(os.environ))
+        ]
+        if not engine.run_with_output("build", "--force-rm", *given, "-t", name, folder):
             raise ConfigError(
                 f"the node image was not built. The build needs {base}, Debian's packages and "
                 "PyPI; for mirrors or a proxy's CA, give a --base-image that has them"
@@ -95,7 +98,7 @@ def node_image(engine: Engine, base: str, say: Callable[[str], None]) -> str:
 
 
 @contextmanager
-def saved(name: str, program: str | None) -> Iterator[Path]:
+def saved_image_archive(name: str, program: str | None) -> Iterator[Path]:
     """Yield a temporary archive of the image `name`, from the first engine that has it.
 
     Raises:
@@ -103,7 +106,7 @@ def saved(name: str, program: str | None) -> Iterator[Path]:
     """
     tagged = name if ":" in name.rpartition("/")[2] else f"{name}:latest"
     try:
-        asked = list(engines(program, rootless_too=True))
+        asked = list(available_engines(program, rootless_too=True))
     except ConfigError as error:
         raise ConfigError(f"there is no file {name}, and {error}") from error
     engine = next((each for each in asked if each.has_image(tagged)), None)
@@ -124,4 +127,4 @@ def _add_short_name(archive: Path, name: str) -> None:
         [image] = json.load(tar.extractfile("manifest.json") or io.BytesIO())
     if image["RepoTags"] == [f"localhost/{name}"]:
         image["RepoTags"].insert(0, name)
-        append(archive, {"manifest.json": json.dumps([image]).encode()})
+        append_to_archive(archive, {"manifest.json": json.dumps([image]).encode()})

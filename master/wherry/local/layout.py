@@ -62,14 +62,14 @@ listen api
 """
 
 
-class Publish(NamedTuple):
+class PublishedPort(NamedTuple):
     """A TCP port of the host's 127.0.0.1, and the port of the machines to which it leads."""
 
     host: int
     inside: int
 
 
-class Mount(NamedTuple):
+class HostMount(NamedTuple):
     """A folder or file of the host, its path in the machines, and the filter for those."""
 
     host: str
@@ -90,7 +90,7 @@ class UpArg(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Spec:
+class LocalClusterSpec:
     """The flags of `wherry local create`; a `registry_port` of 0 means no registry."""
 
     name: str
@@ -98,19 +98,19 @@ class Spec:
     masters: int = 1
     nodes: int = 0
     enable: tuple[str, ...] = ()
-    publish: tuple[Publish, ...] = ()
+    publish: tuple[PublishedPort, ...] = ()
     registry_port: int = 0
-    mounts: tuple[Mount, ...] = ()
+    mounts: tuple[HostMount, ...] = ()
     up_args: tuple[UpArg, ...] = ()
     api_address: str = LOOPBACK
 
     @property
-    def parts(self) -> list[str]:
+    def container_names(self) -> list[str]:
         """Return what its containers are called, in the order in which they start."""
-        return list(_numbers(self))
+        return list(_host_numbers(self))
 
     @property
-    def door(self) -> str:
+    def entry_container(self) -> str:
         """Return the part to which the API's port and the published ports lead."""
         return "balancer" if self.masters > 1 else FOUNDER
 
@@ -126,17 +126,17 @@ class Spec:
             return self.api_address
         return LOOPBACK if self.api_address == "localhost" else EVERYWHERE
 
-    def ports_of(self, part: str) -> list[tuple[str, Publish]]:
+    def ports_of(self, part: str) -> list[tuple[str, PublishedPort]]:
         """Return the ports that lead to a container, each with its address on the host."""
         if part == "registry":
-            return [(LOOPBACK, Publish(self.registry_port, 5000))]
-        if part != self.door:
+            return [(LOOPBACK, PublishedPort(self.registry_port, 5000))]
+        if part != self.entry_container:
             return []
-        api = (self.api_bind_address, Publish(self.api_port, 6443))
+        api = (self.api_bind_address, PublishedPort(self.api_port, 6443))
         return [api, *((LOOPBACK, each) for each in self.publish)]
 
-    def mounts_of(self, part: str) -> list[Mount]:
-        return [each for each in self.mounts if _matches(each.machines, part)]
+    def mounts_of(self, part: str) -> list[HostMount]:
+        return [each for each in self.mounts if _matches_machine_filter(each.machines, part)]
 
     @property
     def host_ports(self) -> list[int]:
@@ -144,7 +144,7 @@ class Spec:
         return [port for port in ports if port]
 
 
-def is_part(name: str) -> bool:
+def is_container_name(name: str) -> bool:
     """Tell whether `name` is what a container is called within its cluster, as master-2."""
     return bool(_PART.fullmatch(name))
 
@@ -162,14 +162,14 @@ def full_name(cluster: str, part: str = "") -> str:
     return f"wherry-{cluster}-{part}" if part else f"wherry-{cluster}"
 
 
-def parse_publish(text: str) -> Publish:
+def parse_publish(text: str) -> PublishedPort:
     """Parse `[HOST_PORT:]PORT`.
 
     Raises:
         ConfigError: it has another form.
     """
     found = re.fullmatch(r"(?:(?:127\.0\.0\.1:)?([0-9]{1,5}):)?([0-9]{1,5})(?:/tcp)?", text)
-    ports = Publish(int(found[1] or found[2]), int(found[2])) if found else None
+    ports = PublishedPort(int(found[1] or found[2]), int(found[2])) if found else None
     if ports is None or not all(0 < port < 65536 for port in ports):
         raise ConfigError(
             f"--publish {text!r}: expected HOST_PORT:PORT, as 8080:80; only TCP ports are "
@@ -178,7 +178,7 @@ def parse_publish(text: str) -> Publish:
     return ports
 
 
-def parse_mount(text: str, folder: str, home: str) -> Mount:
+def parse_mount(text: str, folder: str, home: str) -> HostMount:
     """Parse `HOST_PATH:PATH[:ro][@MACHINES]`; a relative HOST_PATH begins at `folder`.
 
     Raises:
@@ -197,10 +197,10 @@ def parse_mount(text: str, folder: str, home: str) -> Mount:
         raise ConfigError(f"--mount {text!r}: the engine cannot mount {host}, which has a colon")
     if _SYSTEM.fullmatch(inside):
         raise ConfigError(f"--mount {text!r}: machines already use {inside}; choose another path")
-    return Mount(host, inside, found[3] == "ro", machines)
+    return HostMount(host, inside, found[3] == "ro", machines)
 
 
-def format_mount(mount: Mount) -> str:
+def format_mount(mount: HostMount) -> str:
     """Return the text that `parse_mount` reads."""
     text = f"{mount.host}:{mount.inside}{':ro' if mount.read_only else ''}"
     return f"{text}@{mount.machines}" if mount.machines else text
@@ -229,7 +229,7 @@ def _split_filter(text: str) -> tuple[str, str]:
     return (found[1], found[2]) if found else (text, "")
 
 
-def _matches(machines: str, part: str) -> bool:
+def _matches_machine_filter(machines: str, part: str) -> bool:
     return is_machine(part) and machines in ("", part, part.partition("-")[0])
 
 
@@ -241,7 +241,7 @@ def _is_ipv4(text: str) -> bool:
     return True
 
 
-def validate(spec: Spec) -> None:
+def validate_spec(spec: LocalClusterSpec) -> None:
     """Refuse a name, ports, an address or mounts that cannot work.
 
     Raises:
@@ -252,7 +252,7 @@ def validate(spec: Spec) -> None:
             f"{spec.name!r} is not a valid cluster name: use up to 32 lower-case letters, "
             "digits and '-'"
         )
-    if is_part(spec.name):
+    if is_container_name(spec.name):
         raise ConfigError(
             f"{spec.name!r} is not a valid cluster name: 'stop' would mistake it for a machine"
         )
@@ -268,15 +268,15 @@ def validate(spec: Spec) -> None:
             "lower case; the port is --api-port"
         )
     for machines in (*(m.machines for m in spec.mounts), *(a.machines for a in spec.up_args)):
-        if "-" in machines and machines not in spec.parts:
+        if "-" in machines and machines not in spec.container_names:
             raise ConfigError(f"@{machines}: the cluster has no such machine")
-    for part in spec.parts:
+    for part in spec.container_names:
         paths = [each.inside for each in spec.mounts_of(part)]
         if twice := [path for path in paths if paths.count(path) > 1]:
             raise ConfigError(f"--mount: {twice[0]} of {part} is given twice")
 
 
-def _numbers(spec: Spec) -> dict[str, int]:
+def _host_numbers(spec: LocalClusterSpec) -> dict[str, int]:
     numbers = {f"master-{n}": 10 + n for n in range(1, spec.masters + 1)}
     numbers |= {f"node-{n}": 20 + n for n in range(1, spec.nodes + 1)}
     if spec.masters > 1:
@@ -286,17 +286,19 @@ def _numbers(spec: Spec) -> dict[str, int]:
     return numbers
 
 
-def addresses(spec: Spec, subnet: IPv4Network) -> dict[str, str]:
+def container_addresses(spec: LocalClusterSpec, subnet: IPv4Network) -> dict[str, str]:
     """Return the address of each of the cluster's parts, in the order in which they start."""
-    numbers = _numbers(spec)
+    numbers = _host_numbers(spec)
     if max(numbers.values()) >= subnet.num_addresses - 1:
         raise ConfigError(f"the engine's network {subnet} is too small: enlarge its address pools")
     return {part: str(subnet[number]) for part, number in numbers.items()}
 
 
-def arguments(spec: Spec, part: str, subnet: IPv4Network, image: str, *, podman: bool) -> list[str]:
+def create_arguments(
+    spec: LocalClusterSpec, part: str, subnet: IPv4Network, image: str, *, podman: bool
+) -> list[str]:
     """Return the arguments of the engine's `create` for one of the cluster's containers."""
-    at, name = addresses(spec, subnet), full_name(spec.name, part)
+    at, name = container_addresses(spec, subnet), full_name(spec.name, part)
     labels = {CLUSTER: spec.name, PART: part, API_PORT: spec.api_port, SIZE: len(at)}
     options = [
         *(f"--name={name}", f"--hostname={part}", f"--network={full_name(spec.name)}"),
@@ -312,7 +314,7 @@ def arguments(spec: Spec, part: str, subnet: IPv4Network, image: str, *, podman:
     if part == "registry":
         return [*options, image, "registry"]
     if part == "balancer":
-        return [*options, image, "balancer", _balancer_config(spec, at)]
+        return [*options, image, "balancer", _haproxy_config(spec, at)]
     options += [*_MACHINE, f"--env=LOCAL_SUBNET={subnet}"]
     if spec.registry_port:
         options.append(f"--env=LOCAL_REGISTRY=localhost:{spec.registry_port}")
@@ -322,11 +324,13 @@ def arguments(spec: Spec, part: str, subnet: IPv4Network, image: str, *, podman:
         flags += [f"--enable={addon}" for addon in spec.enable]
         if spec.api_address not in (LOOPBACK, EVERYWHERE):
             flags.append(f"--tls-san={spec.api_address}")
-    flags += [f"--{each.text}" for each in spec.up_args if _matches(each.machines, part)]
+    flags += [
+        f"--{each.text}" for each in spec.up_args if _matches_machine_filter(each.machines, part)
+    ]
     return [*options, image, "founder" if part == FOUNDER else "joiner", *flags]
 
 
-def _balancer_config(spec: Spec, at: dict[str, str]) -> str:
+def _haproxy_config(spec: LocalClusterSpec, at: dict[str, str]) -> str:
     """Return HAProxy's configuration; it sends no health checks to the user's published ports."""
     lines = [f"  server {part} {at[part]}:6443" for part in at if is_master(part)]
     for port in sorted({each.inside for each in spec.publish}):

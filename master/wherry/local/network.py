@@ -7,25 +7,27 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from wherry.api.errors import ConfigError
-from wherry.local.engine import Engine, EngineError
+from wherry.local.engine import ContainerEngine, EngineError
 from wherry.local.layout import CLUSTER, full_name
 
 
-def find(engine: Engine, cluster: str) -> IPv4Network | None:
+def find_subnet(engine: ContainerEngine, cluster: str) -> IPv4Network | None:
     """Return the range of the cluster's network, or None if it has none."""
-    for each in engine.describe("network", f"{CLUSTER}={cluster}"):
-        if _name(each) == full_name(cluster):
+    for each in engine.inspect_labelled("network", f"{CLUSTER}={cluster}"):
+        if _network_name(each) == full_name(cluster):
             return next(_subnets(each))
     return None
 
 
-def free_range(engine: Engine, cluster: str, reserved: Collection[IPv4Network]) -> IPv4Network:
+def find_free_subnet(
+    engine: ContainerEngine, cluster: str, reserved: Collection[IPv4Network]
+) -> IPv4Network:
     """Return a range for a new cluster: that of a network which `delete` had to leave, or a free one.
 
     Only the engine knows which range is free, but Docker fixes addresses only in a range that was
-    given. So a probe network asks for one, and another program may take it before `create` does.
+    given. So a probe network asks for one, and another program may take it before `create_network` does.
     """
-    if found := find(engine, cluster):
+    if found := find_subnet(engine, cluster):
         return found
     with ExitStack() as probes:  # each holds its range, so that the next gets another
         while found is None or any(map(found.overlaps, reserved)):
@@ -36,35 +38,35 @@ def free_range(engine: Engine, cluster: str, reserved: Collection[IPv4Network]) 
     return found
 
 
-def create(engine: Engine, cluster: str, subnet: IPv4Network) -> bool:
+def create_network(engine: ContainerEngine, cluster: str, subnet: IPv4Network) -> bool:
     """Create the cluster's network unless it exists; tell whether it was missing."""
-    if find(engine, cluster) == subnet:
+    if find_subnet(engine, cluster) == subnet:
         return False
     label = f"--label={CLUSTER}={cluster}"
     engine.run("network", "create", label, f"--subnet={subnet}", full_name(cluster))
     return True
 
 
-def restore(engine: Engine, cluster: str, subnet: IPv4Network) -> bool:
+def restore_network(engine: ContainerEngine, cluster: str, subnet: IPv4Network) -> bool:
     """Create the network of an existing cluster if a prune has removed it; tell whether it had.
 
     Raises:
         ConfigError: another network has taken the range.
     """
     try:
-        return create(engine, cluster, subnet)
+        return create_network(engine, cluster, subnet)
     except EngineError as error:
         for each in engine.inspect("network", *engine.run("network", "ls", "--quiet").split()):
             if any(map(subnet.overlaps, _subnets(each))):
                 raise ConfigError(
                     f"the cluster {cluster} needs its addresses {subnet}, which the network "
-                    f"{_name(each)} has taken: run '{engine.program} network rm {_name(each)}', "
+                    f"{_network_name(each)} has taken: run '{engine.program} network rm {_network_name(each)}', "
                     "start the cluster, and create that network again"
                 ) from error
         raise
 
 
-def _name(network: dict[str, Any]) -> str:
+def _network_name(network: dict[str, Any]) -> str:
     return str(network.get("name") or network["Name"])
 
 

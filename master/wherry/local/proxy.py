@@ -14,18 +14,20 @@ _EXCEPTIONS: Final = ("NO_PROXY", "no_proxy")
 _LOOPBACK: Final = re.compile(r"(\w+://)?(.*@)?(localhost|127\.[0-9.]+|\[::1\])(:[0-9]+)?/?")
 
 
-def on_loopback(environment: Mapping[str, str]) -> list[str]:
+def loopback_proxy_variables(environment: Mapping[str, str]) -> list[str]:
     """Return the variables whose proxy is at an address that, in a container, is the container."""
     return [name for name in _URLS if _LOOPBACK.fullmatch(environment.get(name, ""))]
 
 
-def variables(environment: Mapping[str, str]) -> list[str]:
+def proxy_variable_names(environment: Mapping[str, str]) -> list[str]:
     """Return the names of the variables to hand on."""
-    urls = [n for n in _URLS if environment.get(n) and n not in on_loopback(environment)]
+    urls = [
+        n for n in _URLS if environment.get(n) and n not in loopback_proxy_variables(environment)
+    ]
     return [*urls, *filter(environment.get, _EXCEPTIONS)] if urls else []
 
 
-def digest(environment: Mapping[str, str]) -> str:
+def proxy_digest(environment: Mapping[str, str]) -> str:
     """Return a text that changes with the proxy; "" without one."""
-    text = "\n".join(f"{name}={environment[name]}" for name in variables(environment))
+    text = "\n".join(f"{name}={environment[name]}" for name in proxy_variable_names(environment))
     return text and hashlib.sha256(text.encode()).hexdigest()[:16]

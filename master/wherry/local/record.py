@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from wherry.local import layout
-from wherry.local.layout import Publish, Spec
+from wherry.local.layout import LocalClusterSpec, PublishedPort
 
 SETTINGS: Final = "io.wherry.settings"
 DIGEST: Final = "io.wherry.digest"
@@ -30,7 +30,7 @@ UNKNOWN: Final = "unknown"
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class SettingsRecord:
     """All that is needed to create a cluster's network and containers again.
 
     Attributes:
@@ -42,7 +42,7 @@ class Record:
         generation: Rises with each change.
     """
 
-    spec: Spec
+    spec: LocalClusterSpec
     subnet: str
     image: str
     version: str
@@ -50,36 +50,38 @@ class Record:
     generation: int = 1
 
     @property
-    def volume(self) -> str:
+    def settings_volume(self) -> str:
         return layout.full_name(self.spec.name, f"settings-{self.generation}")
 
     @property
     def addresses(self) -> dict[str, str]:
-        return layout.addresses(self.spec, IPv4Network(self.subnet))
+        return layout.container_addresses(self.spec, IPv4Network(self.subnet))
 
     @property
     def gateway(self) -> str:
         return str(IPv4Network(self.subnet)[1])
 
-    def arguments(self, part: str, *, podman: bool) -> list[str]:
+    def create_arguments(self, part: str, *, podman: bool) -> list[str]:
         subnet = IPv4Network(self.subnet)
-        return layout.arguments(self.spec, part, subnet, self.image, podman=podman)
+        return layout.create_arguments(self.spec, part, subnet, self.image, podman=podman)
 
-    def digest(self, part: str) -> str:
+    def container_digest(self, part: str) -> str:
         """Return a text that changes when the part needs a new container."""
-        words = [w for w in self.arguments(part, podman=False) if not w.startswith("--label=")]
+        words = [
+            w for w in self.create_arguments(part, podman=False) if not w.startswith("--label=")
+        ]
         return hashlib.sha256("\0".join([self.version, *words]).encode()).hexdigest()[:16]
 
 
-def encode(record: Record) -> str:
+def encode_settings_label(record: SettingsRecord) -> str:
     """Return the value of the label `SETTINGS`: base64, as Podman splits a label at commas."""
     return base64.b64encode(msgspec.json.encode(record)).decode()
 
 
-def decode(label: str) -> Record | None:
+def decode_settings_label(label: str) -> SettingsRecord | None:
     """Return the record in a label; None if there is none, or it is damaged."""
     try:
-        return msgspec.json.decode(base64.b64decode(label), type=Record)
+        return msgspec.json.decode(base64.b64decode(label), type=SettingsRecord)
     except (ValueError, msgspec.MsgspecError):
         return None
 
@@ -89,9 +91,9 @@ def count_machines(parts: Collection[str], role: str) -> int:
     return max((int(p.partition("-")[2]) for p in parts if p.startswith(f"{role}-")), default=0)
 
 
-def from_containers(
+def settings_from_containers(
     name: str, containers: Mapping[str, Mapping[str, Any]], parts: Collection[str], base: str
-) -> Record | None:
+) -> SettingsRecord | None:
     """Return the settings in the engine's descriptions of containers, which are given by part.
 
     None if no master's container is left.
@@ -101,13 +103,13 @@ def from_containers(
         return None
     variables = dict(each.partition("=")[::2] for each in config["Env"])
     publish = [
-        Publish(int(binding["HostPort"]), int(port.partition("/")[0]))
+        PublishedPort(int(binding["HostPort"]), int(port.partition("/")[0]))
         for part, container in containers.items()
         for port, bindings in (container["HostConfig"]["PortBindings"] or {}).items()
         for binding in bindings
         if part != "registry" and port != "6443/tcp"
     ]
-    spec = Spec(
+    spec = LocalClusterSpec(
         name,
         api_port=int(config["Labels"][layout.API_PORT]),
         masters=count_machines(parts, "master"),
@@ -118,10 +120,12 @@ def from_containers(
     )
     tag = re.search(r"/wherry-node:(.+)-[0-9a-f]{12}$", config["Image"])
     version = tag[1] if tag else UNKNOWN
-    return Record(spec, variables["LOCAL_SUBNET"], config["Image"], version, base, generation=0)
+    return SettingsRecord(
+        spec, variables["LOCAL_SUBNET"], config["Image"], version, base, generation=0
+    )
 
 
-def is_older(version: str, other: str) -> bool:
+def is_older_release(version: str, other: str) -> bool:
     """Tell whether `version` is of an earlier release than `other`; revisions have no order."""
     first, second = (re.match(r"[0-9]+(\.[0-9]+)*", each) for each in (version, other))
     if not first or not second:

@@ -18,17 +18,17 @@ from wherry.client.election import LeaderElector
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.addons import package_of
 from wherry.machine.layout import addon_identity
-from wherry.machine.plan import PORTS, at
+from wherry.machine.plan import PORTS, join_host_port
 from wherry.pki.tls import TlsFiles
-from wherry.process.addon import Master
+from wherry.process.addon import MasterContext
 from wherry.process.client import ClientFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class AddonProcessFlags:
     """The command-line flags of an add-on's process, as `wherry up` passes them."""
 
     name: Annotated[str, "The add-on."]
@@ -41,13 +41,13 @@ class Flags:
     masters: Annotated[Path | None, FILE, "The names of all masters, for the election."] = None
     secure_port: Annotated[int, "The REST port of its API server."] = PORTS["secure"]
 
-    def rest(self) -> ClientConfig:
+    def rest_config(self) -> ClientConfig:
         """Return the REST client config for this master's API server, as the add-on's user."""
         own = StaticCredentials(certificate=self.client.cert_file, key=self.client.key_file)
-        server = f"https://{at(self.bind_address, self.secure_port)}"
+        server = f"https://{join_host_port(self.bind_address, self.secure_port)}"
         return ClientConfig(server, ca=self.client.ca_file, credentials=own)
 
-    def credentials(self) -> grpc.ServerCredentials:
+    def grpc_credentials(self) -> grpc.ServerCredentials:
         """Return the TLS credentials for the add-on's gRPC server.
 
         Few add-ons have a server, so the import is late.
@@ -59,35 +59,37 @@ class Flags:
         return server_credentials(TlsFiles(cert, key, self.client.ca_file))
 
 
-async def _status(directory: Path, clock: Clock) -> dict[str, Any]:
+async def _status_report(directory: Path, clock: Clock) -> dict[str, Any]:
     """Return this master's `wherry status` report as a JSON dict.
 
     Few add-ons ask for it, so the imports are late.
     """
-    from wherry.machine.status.gather import gather
-    from wherry.machine.status.report import as_json, judge
+    from wherry.machine.status.gather import gather_facts
+    from wherry.machine.status.report import as_json, status_rows
 
-    facts = await gather(directory, clock.now())
-    return as_json(str(directory), judge(facts), facts)
+    facts = await gather_facts(directory, clock.now())
+    return as_json(str(directory), status_rows(facts), facts)
 
 
-async def _archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
+async def _send_backup_archive(
+    directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]
+) -> None:
     """Write this master's backup archive, and pass its path to `send`.
 
     The import is late, since only the add-on `backup` needs it.
     """
-    from wherry.machine.recovery.nightly import archive
+    from wherry.machine.recovery.nightly import send_master_archive
 
-    await archive(directory, clock, send)
+    await send_master_archive(directory, clock, send)
 
 
 @process_command("addon")
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
     """Run an add-on's controllers; 'wherry up --enable NAME' starts this on each master."""
     name = addon_identity(flags.name)
     addon = importlib.import_module(f"{package_of(flags.name)}.master")
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         clock, rng = runtime.clock, runtime.rng
         api = flags.client.connect(rng)
         elector = LeaderElector(
@@ -95,16 +97,16 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         )
         try:
             if hasattr(addon, "serve"):
-                master = Master(
+                master = MasterContext(
                     host=flags.bind_address,
-                    credentials=flags.credentials,
+                    credentials=flags.grpc_credentials,
                     elect=elector.run,
                     name=flags.master_name,
                     directory=flags.data_dir,
-                    rest=flags.rest(),
+                    rest=flags.rest_config(),
                     health=runtime.health,
-                    status=partial(_status, flags.data_dir, clock),
-                    archive=partial(_archive, flags.data_dir, clock),
+                    status=partial(_status_report, flags.data_dir, clock),
+                    archive=partial(_send_backup_archive, flags.data_dir, clock),
                 )
                 await addon.serve(api, clock, rng, master)
             else:

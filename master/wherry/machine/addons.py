@@ -22,15 +22,15 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.api.objects.images import IMAGE_REFERENCE
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.pairs import KeyPairFiles
 from wherry.machine.directory import service_of
 from wherry.machine.layout import addon_identity, addon_user
-from wherry.machine.masters.lists import write_changed
-from wherry.machine.plan import Addon, Machine
-from wherry.machine.ports import Port, parse_ports
+from wherry.machine.masters.lists import write_if_changed
+from wherry.machine.plan import Addon, MachineConfig
+from wherry.machine.ports import ListenPort, parse_ports
 from wherry.machine.remedy import SetFlags
 from wherry.pki.certificates import issue
-from wherry.pki.request import belongs
+from wherry.pki.request import matches_private_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.system.text import read_text
 
@@ -76,13 +76,13 @@ subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "$user"}]
 """
 
 
-def installed() -> dict[str, Path]:
+def installed_addons() -> dict[str, Path]:
     """Return each installed add-on's folder, by the add-on's name.
 
     If two folders have the same name, the one that Python would import wins.
     """
-    found = {name: path for name in _OTHER_PACKAGES for path in _folders(package_of(name))}
-    for root in _folders("wherry.addons"):
+    found = {name: path for name in _OTHER_PACKAGES for path in _addon_folders(package_of(name))}
+    for root in _addon_folders("wherry.addons"):
         for manifests in root.glob("*/manifests"):
             if _NAME.fullmatch(manifests.parent.name):
                 found.setdefault(manifests.parent.name, manifests.parent)
@@ -94,21 +94,21 @@ def package_of(name: str) -> str:
     return _OTHER_PACKAGES.get(name, f"wherry.addons.{name}")
 
 
-def _folders(package: str) -> list[Path]:
+def _addon_folders(package: str) -> list[Path]:
     spec = find_spec(package)
     return [Path(each) for each in (spec.submodule_search_locations if spec else None) or ()]
 
 
-def with_process() -> list[str]:
+def addons_with_process() -> list[str]:
     """Return the names of the installed add-ons that have a process on the masters."""
-    return [name for name, folder in installed().items() if _has_process(folder)]
+    return [name for name, folder in installed_addons().items() if _has_process(folder)]
 
 
 def _has_process(folder: Path) -> bool:
     return (folder / "master.py").exists()
 
 
-def _ports(folder: Path) -> tuple[Port, ...]:
+def _read_ports(folder: Path) -> tuple[ListenPort, ...]:
     file = folder / "ports"
     try:
         return parse_ports(read_text(file) if file.exists() else "", addon_identity(folder.name))
@@ -123,13 +123,13 @@ def parse_names(given: Iterable[str]) -> tuple[str, ...]:
         ConfigError: an add-on is unknown; names those that are installed.
     """
     names = {name.strip() for value in given for name in value.split(",")} - {""}
-    if unknown := names - installed().keys():
-        known = ", ".join(installed())
+    if unknown := names - installed_addons().keys():
+        known = ", ".join(installed_addons())
         raise ConfigError(f"there is no add-on {min(unknown)!r}; the add-ons are: {known}")
     return tuple(sorted(names))
 
 
-def find(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple[Addon, ...]:
+def find_addons(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple[Addon, ...]:
     """Return the installed add-ons among `names`; `images` replaces default images, by name."""
     return tuple(
         Addon(
@@ -137,23 +137,24 @@ def find(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple
             folder,
             (images or {}).get(name) or default_image(name),
             _has_process(folder),
-            _ports(folder),
+            _read_ports(folder),
         )
-        for name, folder in installed().items()
+        for name, folder in installed_addons().items()
         if name in names
     )
 
 
-def kept_images(directory: Path) -> dict[str, str]:
+def former_images_in_use(directory: Path) -> dict[str, str]:
     """Return the `FORMER_IMAGES` that the manifests of the data directory name, by add-on."""
     return {
         name: image
         for name, image in FORMER_IMAGES.items()
-        if json.dumps(image) in _generated(directory / "manifests" / f"wherry-{name}.yaml", name)
+        if json.dumps(image)
+        in _generated_manifest_text(directory / "manifests" / f"wherry-{name}.yaml", name)
     }
 
 
-def notes(machine: Machine) -> list[str]:
+def image_warnings(machine: MachineConfig) -> list[str]:
     """Return a message for each add-on whose image is invalid, or is no longer the default."""
     found = [
         f"--{each.name}-image {each.image!r} is not the name of an image, so its pods cannot "
@@ -176,12 +177,12 @@ def default_image(name: str) -> str:
 
     No public registry can serve the latter name.
     """
-    if name in (found := installed()) and (found[name] / "image").exists():
+    if name in (found := installed_addons()) and (found[name] / "image").exists():
         return read_text(found[name] / "image").strip()
     return f"localhost/wherry/{name}:{version('wherry')}"
 
 
-def manifest(addon: Addon) -> str:
+def joined_manifest(addon: Addon) -> str:
     """Return all manifest files of an add-on joined into one YAML text, sorted by file name.
 
     Raises:
@@ -214,14 +215,14 @@ def write_manifests(directory: Path, enabled: Sequence[Addon]) -> None:
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     for addon in enabled:
-        write_changed(directory / f"wherry-{addon.name}.yaml", manifest(addon).encode())
+        write_if_changed(directory / f"wherry-{addon.name}.yaml", joined_manifest(addon).encode())
     for path in directory.glob("wherry-*.yaml"):
         name = path.stem.removeprefix("wherry-")
-        if all(addon.name != name for addon in enabled) and _generated(path, name):
-            write_changed(path, _OFF.format(name=name).encode())
+        if all(addon.name != name for addon in enabled) and _generated_manifest_text(path, name):
+            write_if_changed(path, _OFF.format(name=name).encode())
 
 
-def _generated(path: Path, name: str) -> str:
+def _generated_manifest_text(path: Path, name: str) -> str:
     """Return the text of the manifest of an enabled add-on; "" for any other file."""
     try:
         text = path.read_text(errors="replace")
@@ -230,13 +231,13 @@ def _generated(path: Path, name: str) -> str:
     return text if text.startswith((_ON.format(name=name), _ON_BEFORE.format(name=name))) else ""
 
 
-def check_certificates(machine: Machine) -> None:
+def ensure_addon_certificates(machine: MachineConfig) -> None:
     """Issue missing client certificates for add-on processes, if the CA key is on this master.
 
     Raises:
         ConfigError: the certificates were made elsewhere, before the add-on was installed.
     """
-    pairs = Pairs(machine.pki)
+    pairs = KeyPairFiles(machine.pki_directory)
     for addon in (each for each in machine.addons if each.has_process):
         name = addon_identity(addon.name)
         if pairs.read(name):
@@ -246,7 +247,7 @@ def check_certificates(machine: Machine) -> None:
             f"--enable {addon.name}: {pairs.path(name, 'crt')} is missing; run 'wherry init' again "
             "where the certificates were made, and copy the new files here"
         )
-        if ca.key and belongs(ca.certificate, ca.key):
+        if ca.key and matches_private_key(ca.certificate, ca.key):
             subject = Subject(addon_user(addon.name))
             pairs.replace(name, issue(ca, subject, now_s=SystemClock().now()))
         elif (

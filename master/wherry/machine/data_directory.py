@@ -27,7 +27,7 @@ LAST_RESTORE: Final = "last-restore.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class DataDirectoryEntry:
     """A group of files in the data directory, and how backup, restore and purge treat them.
 
     Attributes:
@@ -49,33 +49,37 @@ class Entry:
 
 
 ENTRIES: Final = (
-    Entry("admin.kubeconfig", "the administrator's access", saved=True),
-    Entry("join.token", "what `wherry join` needs on another machine", saved=True),
-    Entry("tokens.csv", 'static bearer tokens: `token,user,uid,"group1,group2"`', saved=True),
-    Entry(
+    DataDirectoryEntry("admin.kubeconfig", "the administrator's access", saved=True),
+    DataDirectoryEntry("join.token", "what `wherry join` needs on another machine", saved=True),
+    DataDirectoryEntry(
+        "tokens.csv", 'static bearer tokens: `token,user,uid,"group1,group2"`', saved=True
+    ),
+    DataDirectoryEntry(
         "machine.yaml",
         "on a machine that joined or was restored: [flags](configuration.md#which-file-wins) of its "
         "`wherry up`",
         saved=True,
     ),
-    Entry(
+    DataDirectoryEntry(
         "rehearsal", "marks a [rehearsal](backup.md#rehearse-it), which saves nothing", saved=True
     ),
-    Entry("cluster.yaml", "on masters: the list of all masters", saved=True),
-    Entry("encryption.yaml", "on a master that joined: the [keys](encryption.md)", saved=True),
-    Entry(
+    DataDirectoryEntry("cluster.yaml", "on masters: the list of all masters", saved=True),
+    DataDirectoryEntry(
+        "encryption.yaml", "on a master that joined: the [keys](encryption.md)", saved=True
+    ),
+    DataDirectoryEntry(
         "pki",
         "certificates and keys: `NAME.crt`, `NAME.key`; the CA is `ca.crt`",
         saved=True,
         replaced=True,
     ),
-    Entry(
+    DataDirectoryEntry(
         "manifests",
         "files that a master [applies](configuration.md#manifests)",
         saved=True,
         replaced=True,
     ),
-    Entry(
+    DataDirectoryEntry(
         "logs",
         "one file for each process",
         own_files=tuple(
@@ -87,46 +91,54 @@ ENTRIES: Final = (
             for rotated in ("", ".1")
         ),
     ),
-    Entry(
+    DataDirectoryEntry(
         "snapshots",
         "scheduled [snapshots](backup.md) of the store",
         own_files=("*-????????T??????Z-*.snap", ".*.snap.*.part"),
     ),
-    Entry(
+    DataDirectoryEntry(
         "history",
         "this master's [history](history.md); it may be deleted at any time",
         own_files=("history.db*",),
     ),
-    Entry(
+    DataDirectoryEntry(
         "store",
         "the store's log and snapshots: [format](store.md#on-disk-byte-by-byte)",
         reserved=True,
     ),
-    Entry(
+    DataDirectoryEntry(
         "agent/storage",
         "**users' data**: the `local-path` [volumes](storage.md) of this node",
         reserved=True,
     ),
-    Entry("agent/pod-manifests", "the node's static pods", saved=True),
-    Entry(
+    DataDirectoryEntry("agent/pod-manifests", "the node's static pods", saved=True),
+    DataDirectoryEntry(
         "agent/registries.yaml", "the node's own [mirrors and logins](registries.md)", saved=True
     ),
-    Entry(
+    DataDirectoryEntry(
         "files",
         "after a restore: files that flags name, as the encryption configuration",
         own_files=("etc/wherry",),  # earlier releases wrote no LAST_RESTORE
     ),
-    Entry(
+    DataDirectoryEntry(
         "before-restore-* store.before-restore-* store.before-recovery-* store.before-rejoin-* "
         f"store.before-move-* {DIVERGED}",
         "what a restore, a recovery or a move has replaced; only a purge deletes them",
     ),
-    Entry("before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"),
-    Entry("lock store.restoring restore.unfinished", reserved=True),
-    Entry("join.unfinished recovery.unfinished store.recovering store.rejoining restore.unstarted"),
-    Entry("containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"),
-    Entry(f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"),
-    Entry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS} {MOVE}"),
+    DataDirectoryEntry(
+        "before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"
+    ),
+    DataDirectoryEntry("lock store.restoring restore.unfinished", reserved=True),
+    DataDirectoryEntry(
+        "join.unfinished recovery.unfinished store.recovering store.rejoining restore.unstarted"
+    ),
+    DataDirectoryEntry(
+        "containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"
+    ),
+    DataDirectoryEntry(
+        f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"
+    ),
+    DataDirectoryEntry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS} {MOVE}"),
 )
 SAVED: Final = tuple(name for e in ENTRIES if e.saved for name in e.patterns.split())
 REPLACED: Final = tuple(name for e in ENTRIES if e.replaced for name in e.patterns.split())
@@ -144,7 +156,7 @@ def is_ours(name: str) -> bool:
     return any(fnmatch(name, pattern) for pattern in _TOP_LEVEL)
 
 
-def is_in_use(names: Collection[str]) -> bool:
+def is_used_data_directory(names: Collection[str]) -> bool:
     """Tell from a directory's entry `names` whether Wherry has used it as a data directory.
 
     A `pki` or `proxy` among foreign files is not enough, since it may be anyone's.

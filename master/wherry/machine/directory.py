@@ -6,10 +6,10 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 from wherry.machine.install.record import Record, parse_record
-from wherry.machine.remedy import Manager, Service
+from wherry.machine.remedy import MachineService, StartedBy
 
 
-def own_directory() -> Path:
+def default_up_directory() -> Path:
     """Return the default data directory of `wherry up`: a system one for root, else `~/.wherry`."""
     if os.geteuid() != 0:
         return Path.home() / ".wherry"
@@ -22,7 +22,7 @@ def default_directory() -> Path:
     Raises:
         ConfigError: the only cluster here is an installed one, and the user is not root.
     """
-    own, installed = own_directory(), installed_directory()
+    own, installed = default_up_directory(), installed_directory()
     if installed not in (None, own) and paths.LAUNCHER.exists() and not os.path.exists(own):  # noqa: PTH110  # never raises
         raise ConfigError(
             f"Wherry is installed here, and {installed} is root's: run this with sudo"
@@ -54,8 +54,10 @@ def is_installed(directory: Path) -> bool:
     )
 
 
-def service_of(directory: Path) -> Service:
+def service_of(directory: Path) -> MachineService:
     """Return the `wherry up` of `directory`, with who starts it."""
     if not is_installed(directory):
-        return Service(Manager.OWNER, str(directory))
-    return Service(Manager.SYSTEMD if paths.UNIT.exists() else Manager.INSTALLER, str(directory))
+        return MachineService(StartedBy.OWNER, str(directory))
+    return MachineService(
+        StartedBy.SYSTEMD if paths.UNIT.exists() else StartedBy.INSTALLER, str(directory)
+    )

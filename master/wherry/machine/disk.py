@@ -21,7 +21,7 @@ _REMEDIES: Final = {
 T = TypeVar("T")
 
 
-def is_accident(message: str) -> bool:
+def is_disk_full_or_read_only(message: str) -> bool:
     """Tell whether an error message is about a full or read-only disk, which may be temporary."""
     return any(os.strerror(number) in message for number in _REMEDIES)
 
@@ -31,19 +31,19 @@ def why_unwritable(probe: WriteProbe) -> str | None:
     try:
         probe.check()
     except OSError as error:
-        return f"{_cause(probe.directory, error)}; {_remedy(error)}"
+        return f"{_write_error_message(probe.directory, error)}; {_write_error_remedy(error)}"
     return None
 
 
-def _cause(directory: Path, error: OSError) -> str:
+def _write_error_message(directory: Path, error: OSError) -> str:
     return f"cannot write {directory}: {error.strerror}"
 
 
-def _remedy(error: OSError) -> str:
+def _write_error_remedy(error: OSError) -> str:
     return _REMEDIES.get(error.errno or 0, "check its owner, its permissions and its disk")
 
 
-async def when_writable(directory: Path, write: Callable[[], T]) -> T:
+async def retry_until_writable(directory: Path, write: Callable[[], T]) -> T:
     """Return `write()`, retrying while the disk is full or read-only, with one warning.
 
     Raises:
@@ -61,9 +61,9 @@ async def when_writable(directory: Path, write: Callable[[], T]) -> T:
                 raise ConfigError(
                     f"cannot use {error.filename or directory}: {error.strerror}"
                 ) from error
-            if (why := _cause(directory, cause)) != said:
+            if (why := _write_error_message(directory, cause)) != said:
                 said = why
-                log.warning("%s; %s; startup then continues", why, _remedy(cause))
+                log.warning("%s; %s; startup then continues", why, _write_error_remedy(cause))
             await asyncio.sleep(RETRY_S)
         else:
             if said:
@@ -71,13 +71,13 @@ async def when_writable(directory: Path, write: Callable[[], T]) -> T:
             return result
 
 
-class LatestWrite:
+class RetriedWrite:
     """Keeps only the latest file write, so that it can be retried if the disk refuses it."""
 
     def __init__(self) -> None:
         self._pending: Callable[[], None] | None = None
 
-    def do(self, write: Callable[[], None]) -> None:
+    def try_write(self, write: Callable[[], None]) -> None:
         """Call `write` now, replacing any pending write; after an OSError, keep it for `retry`."""
         self._pending = write
         self.retry()

@@ -30,7 +30,7 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 @contextmanager
-def uncompressed(file: Path) -> Iterator[Path]:
+def uncompressed_archive(file: Path) -> Iterator[Path]:
     """Yield the archive itself, or a temporary plain copy of a gzipped one."""
     if not file.is_file():
         raise ConfigError(f"{file} is not a regular file; it has to be read once for each node")
@@ -49,20 +49,20 @@ def uncompressed(file: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def importable(archive: Path, shown: Path) -> Iterator[Path]:
+def importable_archive(archive: Path, shown: Path) -> Iterator[Path]:
     """Yield an uncompressed archive, or a copy whose indexes list only the platforms that it has."""
     if not (entries := reduced_indexes(archive, shown)):
         yield archive
         return
     with tempfile.TemporaryDirectory(prefix="wherry-image-") as folder:
         try:
-            append(copy := shutil.copyfile(archive, Path(folder, "image.tar")), entries)
+            append_to_archive(copy := shutil.copyfile(archive, Path(folder, "image.tar")), entries)
         except (OSError, tarfile.TarError) as error:
             raise ConfigError(f"cannot copy {shown} to {folder}: {error}") from error
         yield copy
 
 
-def append(archive: Path, entries: Mapping[str, bytes]) -> None:
+def append_to_archive(archive: Path, entries: Mapping[str, bytes]) -> None:
     """Add files to an archive. Of two entries with one name, containerd takes the last."""
     with tarfile.open(archive, "a") as tar:
         for name, data in entries.items():
@@ -89,14 +89,16 @@ async def send_to_nodes(
     """
     room = asyncio.Semaphore(AT_ONCE)
 
-    async def send(api: RestApi, node: str) -> str:
+    async def send_to_node(api: RestApi, node: str) -> str:
         try:
             async with room:
                 path = NODE.path("", quote(node, safe=""), "proxy")
                 info = {}
                 with suppress(WherryError, KeyError):  # the upload says what is wrong with the node
                     info = json.loads(await api.get(NODE, node))["status"]["nodeInfo"]
-                return refuse_platform(info, images) or await upload(api, path, archive, images)
+                return platform_mismatch_error(info, images) or await upload_archive(
+                    api, path, archive, images
+                )
         except WherryError as error:
             return str(error)
 
@@ -107,13 +109,13 @@ async def send_to_nodes(
         if not nodes:
             raise UnavailableError("the cluster has no nodes")
         async with asyncio.TaskGroup() as tasks:
-            sending = [tasks.create_task(send(api, node)) for node in nodes]
+            sending = [tasks.create_task(send_to_node(api, node)) for node in nodes]
             for node, task in zip(nodes, sending, strict=True):
                 report(node, await task)
     return [task.result() for task in sending]
 
 
-def refuse_platform(node_info: Json, images: Sequence[ArchivedImage]) -> str:
+def platform_mismatch_error(node_info: Json, images: Sequence[ArchivedImage]) -> str:
     """Return an error if an image has nothing for the node's CPU; containerd may load it anyway."""
     if not str(node_info.get("containerRuntimeVersion")).startswith("containerd:"):
         return ""  # a hollow node
@@ -126,7 +128,7 @@ def refuse_platform(node_info: Json, images: Sequence[ArchivedImage]) -> str:
     return ""
 
 
-async def upload(
+async def upload_archive(
     api: RestApi, agent_path: str, archive: Path, images: Sequence[ArchivedImage] = ()
 ) -> str:
     """Send an archive over an upgraded connection; return the agent's error, "" for success.

@@ -31,7 +31,7 @@ class ArchivedImage:
     has_layers: bool = True
 
 
-class _Archive:
+class _ImageArchiveReader:
     def __init__(self, tar: tarfile.TarFile) -> None:
         self._tar = tar
         self.members = {member.name.removeprefix("./"): member for member in tar}
@@ -45,7 +45,9 @@ class _Archive:
             if name := entry.get("annotations", {}).get(_NAME):
                 platforms = dict(self._find_platforms(entry, _MAX_NESTING))
                 yield ArchivedImage(
-                    str(name), platforms, bool(self.reduce(entry, {}, _MAX_NESTING))
+                    str(name),
+                    platforms,
+                    bool(self.reduce_to_saved_platforms(entry, {}, _MAX_NESTING)),
                 )
 
     def list_docker_images(self) -> Iterator[ArchivedImage]:
@@ -54,7 +56,9 @@ class _Archive:
                 is_whole = all(layer in self.members for layer in entry.get("Layers") or ())
                 yield ArchivedImage(str(tag), dict(self._read_platform(entry["Config"])), is_whole)
 
-    def reduce(self, descriptor: Json, added: dict[str, bytes], depth: int) -> Json | None:
+    def reduce_to_saved_platforms(
+        self, descriptor: Json, added: dict[str, bytes], depth: int
+    ) -> Json | None:
         """Return `descriptor`, that of a smaller index in `added`, or None if nothing is whole."""
         if not depth or (path := _blob_path(descriptor)) not in self.members:
             return None
@@ -62,7 +66,9 @@ class _Archive:
         if "manifests" not in document:
             blobs = [document["config"], *(document.get("layers") or ())]
             return descriptor if all(_blob_path(each) in self.members for each in blobs) else None
-        reduced = (self.reduce(each, added, depth - 1) for each in document["manifests"])
+        reduced = (
+            self.reduce_to_saved_platforms(each, added, depth - 1) for each in document["manifests"]
+        )
         saved = [each for each in reduced if each]
         if not any(each.get("platform", {}).get("os") != "unknown" for each in saved):
             return None  # at most attestations
@@ -97,17 +103,17 @@ def _blob_path(descriptor: Json) -> str:
 
 
 @contextmanager
-def _opened(file: Path, shown: Path) -> Iterator[_Archive]:
+def _open_archive(file: Path, shown: Path) -> Iterator[_ImageArchiveReader]:
     try:
         with tarfile.open(file, "r:") as tar:
-            yield _Archive(tar)
+            yield _ImageArchiveReader(tar)
     except (tarfile.TarError, ValueError, LookupError, TypeError, AttributeError) as error:
         raise ConfigError(f"{shown} is not an image archive; 'docker save' writes one") from error
 
 
 def read_images(file: Path, shown: Path) -> list[ArchivedImage]:
     """Return the named images of an uncompressed archive; messages call it `shown`."""
-    with _opened(file, shown) as archive:
+    with _open_archive(file, shown) as archive:
         is_oci = "index.json" in archive.members
         images = list(archive.list_oci_images() if is_oci else archive.list_docker_images())
         has_oci_name = is_oci and _OCI_NAME.encode() in archive.read("index.json")
@@ -127,10 +133,13 @@ def read_images(file: Path, shown: Path) -> list[ArchivedImage]:
 def reduced_indexes(file: Path, shown: Path) -> dict[str, bytes]:
     """Return the entries to append to an archive that lists platforms without their content."""
     added: dict[str, bytes] = {}
-    with _opened(file, shown) as archive:
+    with _open_archive(file, shown) as archive:
         if "index.json" in archive.members:
             index = json.loads(archive.read("index.json"))
-            entries = [archive.reduce(e, added, _MAX_NESTING) or e for e in index["manifests"]]
+            entries = [
+                archive.reduce_to_saved_platforms(e, added, _MAX_NESTING) or e
+                for e in index["manifests"]
+            ]
             if added:
                 added["index.json"] = json.dumps({**index, "manifests": entries}).encode()
     return added

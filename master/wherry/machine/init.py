@@ -19,24 +19,24 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.machine import addons
-from wherry.machine.certificates.dates import mismatch
-from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.dates import validity_problem
+from wherry.machine.certificates.pairs import KeyPairFiles
 from wherry.machine.join import token_files
-from wherry.machine.kubeconfig import Access, Kubeconfig, follow
-from wherry.machine.layout import Host, identities
+from wherry.machine.kubeconfig import AdminAccess, Kubeconfig, update_admin_access
+from wherry.machine.layout import ClusterHost, certificate_subjects
 from wherry.machine.ranges import SERVICE_CIDR
 from wherry.pki.certificates import (
+    certificate_hosts,
     create_ca,
     create_signing_key,
     has_key,
-    hosts,
+    is_valid_for_subject,
     issue,
-    names,
     public_key_of,
 )
-from wherry.pki.request import belongs
+from wherry.pki.request import matches_private_key
 from wherry.pki.subject import KeyPair, Subject
-from wherry.pki.trust import Authorities, read
+from wherry.pki.trust import ClientCaBundle, parse_certificates
 from wherry.process.files import atomic_write
 from wherry.system.text import read_text
 
@@ -49,12 +49,12 @@ SAN_HELP = (
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterInitOptions:
     """The arguments of `wherry init`."""
 
     directory: Path
-    masters: tuple[Host, ...]
-    nodes: tuple[Host, ...]
+    masters: tuple[ClusterHost, ...]
+    nodes: tuple[ClusterHost, ...]
     service_cidr: str = SERVICE_CIDR
     port: int = 6443
     hollow: bool = False
@@ -77,7 +77,9 @@ class Cluster:
             raise ConfigError(f"{refusal}: {error}") from error
 
 
-def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[str]:
+def initialise_cluster(
+    cluster: ClusterInitOptions, *, now_s: float, renew: bool = False
+) -> list[str]:
     """Create or complete a cluster's CA, certificates, tokens and admin kubeconfig.
 
     Return the names of the files written. With `renew`, valid certificates are reissued too.
@@ -88,9 +90,9 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
     pki = cluster.directory / "pki"
     try:
         pki.mkdir(parents=True, exist_ok=True, mode=0o700)
-        writer = _Writer(cluster.directory, renew=renew)
-        ca = _authority(writer, now_s)
-        wanted = identities(
+        writer = _InitFileWriter(cluster.directory, renew=renew)
+        ca = _ensure_ca(writer, now_s)
+        wanted = certificate_subjects(
             cluster.masters,
             cluster.nodes,
             service_ip=cluster.service_ip,
@@ -98,49 +100,49 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
             sans=(
                 *cluster.sans,
                 *filter(None, [cluster.api_address]),
-                *_kept_hosts(cluster),
+                *_sans_to_keep(cluster),
             ),
-            addons=addons.with_process(),
+            addons=addons.addons_with_process(),
         )
-        _leaves(writer, ca, wanted, now_s)
-        _signing_key(writer)
-        _bootstrap_token(writer, ca)
-        _kubeconfig(writer, cluster, ca)
+        _ensure_leaf_certificates(writer, ca, wanted, now_s)
+        _ensure_signing_key(writer)
+        _ensure_bootstrap_token(writer, ca)
+        _ensure_admin_kubeconfig(writer, cluster, ca)
     except OSError as error:
         raise ConfigError(f"cannot write {cluster.directory}: {error.strerror}") from error
     return writer.written
 
 
-class _Writer:
+class _InitFileWriter:
     """Writes the files of `wherry init` atomically, and records their names in `written`."""
 
     def __init__(self, directory: Path, *, renew: bool) -> None:
         self.directory = directory
         self.renew = renew
-        self.pairs = Pairs(directory / "pki")
+        self.pairs = KeyPairFiles(directory / "pki")
         self.written: list[str] = []
 
-    def missing(self, name: str) -> bool:
+    def is_missing(self, name: str) -> bool:
         return not (self.directory / name).exists()
 
     def write(self, name: str, data: bytes, mode: int = 0o644) -> None:
         atomic_write(self.directory / name, data, mode=mode)
         self.written.append(name)
 
-    def pair(self, name: str, pair: KeyPair) -> None:
+    def write_key_pair(self, name: str, pair: KeyPair) -> None:
         # Both are on the disk before either replaces its predecessor: a full disk splits no pair.
         self.pairs.replace(name, pair)
         self.written += [f"pki/{name}.key", f"pki/{name}.crt"]
 
 
-def _authority(writer: _Writer, now_s: float) -> KeyPair:
+def _ensure_ca(writer: _InitFileWriter, now_s: float) -> KeyPair:
     pki = writer.directory / "pki"
     damaged = (
         f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: restore them from "
         "a backup or from another master"
     )
-    if writer.missing("pki/ca.crt"):
-        if writer.missing("pki/ca.key"):
+    if writer.is_missing("pki/ca.crt"):
+        if writer.is_missing("pki/ca.key"):
             writer.write("pki/ca.key", create_signing_key(), PRIVATE)
         key = (pki / "ca.key").read_bytes()
         if public_key_of(key) is None:
@@ -149,13 +151,13 @@ def _authority(writer: _Writer, now_s: float) -> KeyPair:
             writer.write("pki/ca.crt", create_ca("wherry-ca", now_s=now_s, key_pem=key).certificate)
         except ValueError as error:
             raise ConfigError(damaged) from error
-    if writer.missing("pki/ca.key"):
+    if writer.is_missing("pki/ca.key"):
         raise ConfigError(
             f"{pki / 'ca.key'} is missing: without it no certificate can be issued; if 'wherry "
             "join' did not finish here, run it again"
         )
     ca = KeyPair((pki / "ca.crt").read_bytes(), (pki / "ca.key").read_bytes())
-    if not belongs(ca.certificate, ca.key):
+    if not matches_private_key(ca.certificate, ca.key):
         raise ConfigError(
             f"{damaged}; without ca.crt the next run reissues it, and without both it creates "
             "a new CA, so all nodes have to join again"
@@ -163,29 +165,36 @@ def _authority(writer: _Writer, now_s: float) -> KeyPair:
     return ca
 
 
-def _leaves(writer: _Writer, ca: KeyPair, wanted: Mapping[str, Subject], now_s: float) -> None:
+def _ensure_leaf_certificates(
+    writer: _InitFileWriter, ca: KeyPair, wanted: Mapping[str, Subject], now_s: float
+) -> None:
     # With a clock outside the authority's validity, new certificates would be useless now and
     # invalid when the clock is right: those that are whole stay.
-    dated = not mismatch([ca.certificate], now_s)
+    dated = not validity_problem([ca.certificate], now_s)
     for name, subject in wanted.items():
-        writer.pairs.settle(name)
+        writer.pairs.finish_replacement(name)
         certificate = writer.pairs.read(name)
         try:
             good = has_key(certificate, writer.pairs.read(name, "key")) and (
-                not dated or _is_current(certificate, subject, ca, now_s)
+                not dated or _is_certificate_current(certificate, subject, ca, now_s)
             )
         except ValueError:  # missing, or damaged as after a power cut
             good = False
         if writer.renew or not good:
-            writer.pair(name, issue(ca, subject, now_s=now_s))
+            writer.write_key_pair(name, issue(ca, subject, now_s=now_s))
 
 
-def _is_current(certificate: bytes, subject: Subject, ca: KeyPair, now_s: float) -> bool:
-    trusted = Authorities(ca.certificate).until(read(certificate), now_s) is not None
-    return trusted and names(certificate, subject, now_s=now_s)
+def _is_certificate_current(
+    certificate: bytes, subject: Subject, ca: KeyPair, now_s: float
+) -> bool:
+    trusted = (
+        ClientCaBundle(ca.certificate).trusted_until(parse_certificates(certificate), now_s)
+        is not None
+    )
+    return trusted and is_valid_for_subject(certificate, subject, now_s=now_s)
 
 
-def _signing_key(writer: _Writer) -> None:
+def _ensure_signing_key(writer: _InitFileWriter) -> None:
     path = writer.directory / "pki/sa.key"
     if not path.exists():
         writer.write("pki/sa.key", create_signing_key(), PRIVATE)
@@ -197,41 +206,45 @@ def _signing_key(writer: _Writer) -> None:
         )
 
 
-def _bootstrap_token(writer: _Writer, ca: KeyPair) -> None:
+def _ensure_bootstrap_token(writer: _InitFileWriter, ca: KeyPair) -> None:
     """Make sure that `join.token` and its bootstrap token's line in `tokens.csv` exist."""
     tokens, join = (
-        None if writer.missing(name) else read_text(writer.directory / name)
+        None if writer.is_missing(name) else read_text(writer.directory / name)
         for name in (token_files.TOKENS, token_files.JOIN)
     )
     fresh = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}"
-    for name, text in token_files.complete(tokens, join or "", ca.certificate, fresh).items():
+    for name, text in token_files.complete_token_files(
+        tokens, join or "", ca.certificate, fresh
+    ).items():
         writer.write(name, text.encode(), PRIVATE)
 
 
-def _kept_hosts(cluster: Cluster) -> list[str]:
+def _sans_to_keep(cluster: ClusterInitOptions) -> list[str]:
     """Return the hosts of the API server's present certificate, less a lone master's own.
 
-    Those are in its store's certificate too; `identities` adds them as they are now. Of several
+    Those are in its store's certificate too; `certificate_subjects` adds them as they are now. Of several
     masters the former addresses stay, because nodes keep them in their lists.
     """
     pki, masters = cluster.directory / "pki", cluster.masters
-    own = _hosts(pki / f"store-{masters[0].name}.crt") if len(masters) == 1 else ()
-    return [host for host in _hosts(pki / "apiserver.crt") if host not in own]
+    own = _certificate_hosts(pki / f"store-{masters[0].name}.crt") if len(masters) == 1 else ()
+    return [host for host in _certificate_hosts(pki / "apiserver.crt") if host not in own]
 
 
-def _hosts(certificate: Path) -> tuple[str, ...]:
+def _certificate_hosts(certificate: Path) -> tuple[str, ...]:
     try:
-        return hosts(certificate.read_bytes())
+        return certificate_hosts(certificate.read_bytes())
     except (FileNotFoundError, ValueError):
         return ()
 
 
-def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
+def _ensure_admin_kubeconfig(
+    writer: _InitFileWriter, cluster: ClusterInitOptions, ca: KeyPair
+) -> None:
     """Create `admin.kubeconfig`, or update its server address, CA and client certificate."""
     path, pki = writer.directory / "admin.kubeconfig", writer.directory / "pki"
     before = read_text(path) if path.exists() else ""
     server = cluster.masters[0].address if cluster.masters else "127.0.0.1"
-    access = Access(
+    access = AdminAccess(
         server=f"https://{cluster.api_address or server}:{cluster.port}",
         ca=ca.certificate,
         certificate=(pki / "admin.crt").read_bytes(),
@@ -243,12 +256,12 @@ def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
         raise ConfigError(
             f"cannot read {path}: {error}; remove it, and the next run writes a new one"
         ) from error
-    if follow(config, access):
+    if update_admin_access(config, access):
         writer.write(path.name, config.format().encode(), PRIVATE)
 
 
-def parse_host(text: str) -> Host:
-    """Parse a machine given as `NAME=ADDRESS` into a `Host`.
+def parse_host(text: str) -> ClusterHost:
+    """Parse a machine given as `NAME=ADDRESS` into a `ClusterHost`.
 
     Raises:
         ConfigError: it is not of that form, the address is not an IP address, or the name
@@ -264,7 +277,7 @@ def parse_host(text: str) -> Host:
             f"{name!r} cannot be a node's name: it must consist of lower case letters, digits, '-' "
             "and '.', and begin and end with a letter or digit"
         )
-    return Host(name, address)
+    return ClusterHost(name, address)
 
 
 def parse_san(text: str) -> str:

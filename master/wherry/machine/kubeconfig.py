@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from wherry.process.config import one_line
+from wherry.process.config import format_yaml_error
 
 SECTIONS: Final = {"clusters": "cluster", "users": "user", "contexts": "context"}
 """Lists of named entries, and the key below which each holds its values."""
@@ -31,7 +31,7 @@ _EMPTY: Final = "apiVersion: v1\nkind: Config\n"
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class AdminAccess:
     """How an administrator reaches the cluster: URL, authority, certificate and key (PEM)."""
 
     server: str
@@ -54,7 +54,7 @@ class Kubeconfig:
         try:
             root = yaml.compose(text, yaml.SafeLoader) or yaml.compose(_EMPTY, yaml.SafeLoader)
         except yaml.YAMLError as error:
-            raise ValueError(one_line(error)) from error
+            raise ValueError(format_yaml_error(error)) from error
         if not isinstance(root, yaml.MappingNode):
             raise ValueError("expected a mapping with clusters, users and contexts")  # noqa: TRY004  # a file's content is no type of ours
         self._root = root
@@ -71,46 +71,46 @@ class Kubeconfig:
     @property
     def current_context(self) -> str:
         """Return the name of the context that clients use, "" if none."""
-        node = _get(self._root, "current-context")
-        return str(_value(node) or "") if node is not None else ""
+        node = _yaml_get(self._root, "current-context")
+        return str(_from_yaml_node(node) or "") if node is not None else ""
 
     @current_context.setter
     def current_context(self, name: str) -> None:
-        _set(self._root, "current-context", _node(name))
+        _yaml_set(self._root, "current-context", _to_yaml_node(name))
 
     def get(self, section: str, name: str) -> dict[str, Any] | None:
         """Return the values of the entry `name` in `clusters`, `users` or `contexts`, or None."""
         for entry in self._entries(section):
-            if _name(entry) == name:
-                node = _get(entry, SECTIONS[section])
-                found = None if node is None else _value(node)
+            if _entry_name(entry) == name:
+                node = _yaml_get(entry, SECTIONS[section])
+                found = None if node is None else _from_yaml_node(node)
                 return found if isinstance(found, dict) else {}
         return None
 
-    def put(self, section: str, name: str, values: dict[str, Any]) -> None:
+    def set_entry(self, section: str, name: str, values: dict[str, Any]) -> None:
         """Set the values of the entry `name` in `section`, adding the entry if it is missing."""
         if self.get(section, name) == values:
             return
         for entry in self._entries(section):
-            if _name(entry) == name:
-                _set(entry, SECTIONS[section], _node(values))
+            if _entry_name(entry) == name:
+                _yaml_set(entry, SECTIONS[section], _to_yaml_node(values))
                 return
-        self._entries(section).append(_node({"name": name, SECTIONS[section]: values}))
+        self._entries(section).append(_to_yaml_node({"name": name, SECTIONS[section]: values}))
 
     def remove(self, section: str, name: str) -> None:
         """Remove the entry `name`, if present, from `clusters`, `users` or `contexts`."""
         entries = self._entries(section)
-        entries[:] = [entry for entry in entries if _name(entry) != name]
+        entries[:] = [entry for entry in entries if _entry_name(entry) != name]
 
     def names(self, section: str) -> list[str]:
         """Return the names of the entries in `section`: `clusters`, `users` or `contexts`."""
-        return [_name(entry) for entry in self._entries(section)]
+        return [_entry_name(entry) for entry in self._entries(section)]
 
     def _entries(self, section: str) -> list[Any]:
-        node = _get(self._root, section)
+        node = _yaml_get(self._root, section)
         if node is None or node.tag == "tag:yaml.org,2002:null":
             node = yaml.SequenceNode("tag:yaml.org,2002:seq", [], flow_style=False)
-            _set(self._root, section, node)
+            _yaml_set(self._root, section, node)
         if not isinstance(node, yaml.SequenceNode) or not all(
             isinstance(entry, yaml.MappingNode) for entry in node.value
         ):
@@ -123,7 +123,7 @@ class Kubeconfig:
         return entries
 
 
-def follow(config: Kubeconfig, access: Access) -> bool:
+def update_admin_access(config: Kubeconfig, access: AdminAccess) -> bool:
     """Update the admin's server URL, CA and client certificate in `config` from `access`.
 
     Entries that users added are kept.
@@ -136,27 +136,29 @@ def follow(config: Kubeconfig, access: Access) -> bool:
     """
     before = config.format()
     cluster = config.get("clusters", CLUSTER) or {}
-    server, written = cluster.get("server"), _written(cluster)
-    ours = server == written["server"] if written else not server or _is_address(server)
+    server, written = cluster.get("server"), _written_extension(cluster)
+    ours = server == written["server"] if written else not server or _is_ip_server_url(server)
     values = {
         **cluster,
         "server": access.server if ours else server,
         "certificate-authority-data": _base64(access.ca),
     }
-    config.put("clusters", CLUSTER, _signed(values, {"server": access.server}))
+    config.set_entry(
+        "clusters", CLUSTER, _with_written_extension(values, {"server": access.server})
+    )
     pair = {
         "client-certificate-data": _base64(access.certificate),
         "client-key-data": _base64(access.key),
     }
-    config.put("users", USER, {**(config.get("users", USER) or {}), **pair})
+    config.set_entry("users", USER, {**(config.get("users", USER) or {}), **pair})
     if not config.names("contexts"):
-        config.put("contexts", CONTEXT, {"cluster": CLUSTER, "user": USER})
+        config.set_entry("contexts", CONTEXT, {"cluster": CLUSTER, "user": USER})
     if not config.current_context:
         config.current_context = config.names("contexts")[0]
     return config.format() != before
 
 
-def merge(config: Kubeconfig, name: str, cluster: Kubeconfig, directory: str) -> None:
+def merge_context(config: Kubeconfig, name: str, cluster: Kubeconfig, directory: str) -> None:
     """Copy the current context of the kubeconfig `cluster` into `config`, and make it current.
 
     Context, cluster and user are all called `name`, so that they clash with no other cluster's
@@ -171,17 +173,17 @@ def merge(config: Kubeconfig, name: str, cluster: Kubeconfig, directory: str) ->
     if not reached or not user:
         raise ValueError("the current context names no cluster and user")
     earlier = config.get("contexts", name) or {}
-    if owner(config, name) == directory and earlier.get("namespace"):
+    if context_owner(config, name) == directory and earlier.get("namespace"):
         context = {**context, "namespace": earlier["namespace"]}
     written = {"server": reached.get("server"), "data-dir": directory}
-    config.put("clusters", name, _signed(reached, written))
-    config.put("users", name, user)
-    config.put("contexts", name, {**context, "cluster": name, "user": name})
+    config.set_entry("clusters", name, _with_written_extension(reached, written))
+    config.set_entry("users", name, user)
+    config.set_entry("contexts", name, {**context, "cluster": name, "user": name})
     config.current_context = name
 
 
-def remove(config: Kubeconfig, name: str) -> None:
-    """Remove the context, cluster and user that `merge` added.
+def remove_merged_context(config: Kubeconfig, name: str) -> None:
+    """Remove the context, cluster and user that `merge_context` added.
 
     If that was the current context there is none afterwards, as with kind: another one might
     be a cluster that nobody wants to change by mistake.
@@ -192,17 +194,17 @@ def remove(config: Kubeconfig, name: str) -> None:
         config.current_context = ""
 
 
-def owner(config: Kubeconfig, name: str) -> str | None:
+def context_owner(config: Kubeconfig, name: str) -> str | None:
     """Return the data directory of the Wherry cluster that uses `name` in the kubeconfig.
 
     Return "" if entries of that name were not written by Wherry, and None if the name is free.
     """
     if not any(name in config.names(section) for section in SECTIONS):
         return None
-    return str(_written(config.get("clusters", name) or {}).get("data-dir", ""))
+    return str(_written_extension(config.get("clusters", name) or {}).get("data-dir", ""))
 
 
-def _written(cluster: dict[str, Any]) -> dict[str, Any]:
+def _written_extension(cluster: dict[str, Any]) -> dict[str, Any]:
     """Return the `wherry.io/written` extension of a kubeconfig's cluster entry, or `{}`."""
     for extension in cluster.get("extensions") or ():
         if extension.get("name") == _WRITTEN:
@@ -210,12 +212,12 @@ def _written(cluster: dict[str, Any]) -> dict[str, Any]:
     return {}
 
 
-def _signed(cluster: dict[str, Any], written: dict[str, Any]) -> dict[str, Any]:
+def _with_written_extension(cluster: dict[str, Any], written: dict[str, Any]) -> dict[str, Any]:
     others = [e for e in cluster.get("extensions") or () if e.get("name") != _WRITTEN]
     return {**cluster, "extensions": [*others, {"name": _WRITTEN, "extension": written}]}
 
 
-def _is_address(server: str) -> bool:
+def _is_ip_server_url(server: str) -> bool:
     try:
         ipaddress.ip_address(urlsplit(server).hostname or "")
     except ValueError:
@@ -227,26 +229,26 @@ def _base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _get(node: Any, key: str) -> Any:
+def _yaml_get(node: Any, key: str) -> Any:
     return next((value for name, value in node.value if name.value == key), None)
 
 
-def _set(node: Any, key: str, value: Any) -> None:
+def _yaml_set(node: Any, key: str, value: Any) -> None:
     for index, (name, _) in enumerate(node.value):
         if name.value == key:
             node.value[index] = (name, value)
             return
-    node.value.append((_node(key), value))
+    node.value.append((_to_yaml_node(key), value))
 
 
-def _name(entry: Any) -> str:
-    node = _get(entry, "name")
+def _entry_name(entry: Any) -> str:
+    node = _yaml_get(entry, "name")
     return node.value if isinstance(node, yaml.ScalarNode) else ""
 
 
-def _value(node: Any) -> Any:
+def _from_yaml_node(node: Any) -> Any:
     return yaml.safe_load(yaml.serialize(node, Dumper=yaml.SafeDumper, allow_unicode=True))
 
 
-def _node(value: Any) -> Any:
+def _to_yaml_node(value: Any) -> Any:
     return yaml.compose(yaml.safe_dump(value, sort_keys=False, allow_unicode=True), yaml.SafeLoader)

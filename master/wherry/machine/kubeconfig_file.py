@@ -14,7 +14,12 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.kubeconfig import Kubeconfig, merge, owner, remove
+from wherry.machine.kubeconfig import (
+    Kubeconfig,
+    context_owner,
+    merge_context,
+    remove_merged_context,
+)
 from wherry.process.files import atomic_write
 from wherry.system.text import read_text
 
@@ -29,11 +34,11 @@ def file_to_change(files: list[Path], name: str) -> Path:
     A new context goes to the first file that exists, or to the last if none does.
     """
     present = [file for file in files if file.exists()]
-    having = [file for file in present if owner(read(file), name) is not None]
+    having = [file for file in present if context_owner(read_kubeconfig(file), name) is not None]
     return (having or present or files[-1:])[0]
 
 
-def read(path: Path) -> Kubeconfig:
+def read_kubeconfig(path: Path) -> Kubeconfig:
     """Read the kubeconfig at `path`; a missing file gives an empty kubeconfig.
 
     Raises:
@@ -47,7 +52,7 @@ def read(path: Path) -> Kubeconfig:
 
 def current_context(files: list[Path]) -> tuple[str, Path | None]:
     """Return the context that kubectl uses with these kubeconfigs, and the file that says so."""
-    named = ((read(file).current_context, file) for file in files)
+    named = ((read_kubeconfig(file).current_context, file) for file in files)
     return next((each for each in named if each[0]), ("", None))
 
 
@@ -65,7 +70,7 @@ def use_context(files: list[Path], name: str) -> None:
         if not os.access(file, os.W_OK):
             reason = f"{file} is read-only"
         else:
-            with changing(file) as config:
+            with edit_kubeconfig(file) as config:
                 config.current_context = name
     except ConfigError as error:
         reason = str(error)
@@ -78,20 +83,20 @@ def use_context(files: list[Path], name: str) -> None:
 def forget_context(files: list[Path], name: str, whose: str) -> None:
     """Remove the entries `name` of the owner `whose` from all `files`, and references to them."""
     for file in files:
-        if owner(read(file), name) == whose:
-            with changing(file) as config:
-                remove(config, name)
-    if not any(name in read(file).names("contexts") for file in files):
+        if context_owner(read_kubeconfig(file), name) == whose:
+            with edit_kubeconfig(file) as config:
+                remove_merged_context(config, name)
+    if not any(name in read_kubeconfig(file).names("contexts") for file in files):
         for file in files:
-            if read(file).current_context == name and os.access(file, os.W_OK):
-                with changing(file) as config:
+            if read_kubeconfig(file).current_context == name and os.access(file, os.W_OK):
+                with edit_kubeconfig(file) as config:
                     config.current_context = ""
 
 
 def describe_fallback(files: list[Path]) -> str:
     """Say what kubectl uses after its current context was removed: a later file may name one."""
     current, file = current_context(files)
-    known = [name for each in files for name in read(each).names("contexts")]
+    known = [name for each in files for name in read_kubeconfig(each).names("contexts")]
     if current in known:
         return f"kubectl uses context {current!r} now ({file})"
     if known:
@@ -112,8 +117,8 @@ def add_context(path: Path, name: str, directory: Path, *, sleep: Sleep = time.s
         raise ConfigError(
             f"{source} is missing: give the --data-dir of a master that has been started"
         )
-    with changing(path, sleep) as config:
-        theirs = owner(config, name)
+    with edit_kubeconfig(path, sleep) as config:
+        theirs = context_owner(config, name)
         # An ephemeral cluster that was killed leaves its context, but not its directory.
         if (
             theirs is not None
@@ -125,7 +130,7 @@ def add_context(path: Path, name: str, directory: Path, *, sleep: Sleep = time.s
                 f"{path} has a context, cluster or user {name!r} of {whose}: choose another name"
             )
         try:
-            merge(config, name, read(source), str(directory))
+            merge_context(config, name, read_kubeconfig(source), str(directory))
         except ValueError as error:
             raise ConfigError(f"cannot use {source}: {error}") from error
 
@@ -136,14 +141,14 @@ def remove_context(path: Path, name: str, *, sleep: Sleep = time.sleep) -> None:
     Raises:
         ConfigError: there is none of this name, or a file cannot be read or written.
     """
-    if not owner(read(path), name):
+    if not context_owner(read_kubeconfig(path), name):
         raise ConfigError(f"{path} has no context {name!r} that Wherry wrote")
-    with changing(path, sleep) as config:
-        remove(config, name)
+    with edit_kubeconfig(path, sleep) as config:
+        remove_merged_context(config, name)
 
 
 @contextmanager
-def changing(path: Path, sleep: Sleep = time.sleep) -> Iterator[Kubeconfig]:
+def edit_kubeconfig(path: Path, sleep: Sleep = time.sleep) -> Iterator[Kubeconfig]:
     """Lock the kubeconfig at `path` and yield it; write it back if the block changed it."""
     path = path.resolve()  # of a symbolic link, the target is replaced
     try:
@@ -155,7 +160,7 @@ def changing(path: Path, sleep: Sleep = time.sleep) -> Iterator[Kubeconfig]:
                 os.chown(path.parent, *keep)
         mode = path.stat().st_mode & 0o777 if path.exists() else 0o600
         with _lock(path.with_name(f"{path.name}.lock"), sleep):
-            config = read(path)
+            config = read_kubeconfig(path)
             before = config.format()
             yield config
             if config.format() != before:

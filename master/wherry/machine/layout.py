@@ -7,7 +7,7 @@
     DIR/join.token                   what `wherry join` wants to hear
     DIR/admin.kubeconfig             for kubectl
 
-The names are those of kubeadm where it has one. `identities` is pure.
+The names are those of kubeadm where it has one. `certificate_subjects` is pure.
 """
 
 from collections.abc import Sequence
@@ -20,14 +20,14 @@ from wherry.pki.node import (
     NODES,
     SERVICE_NAMES,
     node_subject,
-    unique,
+    unique_hosts,
 )
 from wherry.pki.reserved import is_reserved
 from wherry.pki.subject import Subject
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class ClusterHost:
     """A machine of the cluster: its name and the address that the others reach it at."""
 
     name: str
@@ -44,9 +44,9 @@ def addon_user(name: str) -> str:
     return f"system:addon:{name}"
 
 
-def identities(
-    masters: Sequence[Host],
-    nodes: Sequence[Host],
+def certificate_subjects(
+    masters: Sequence[ClusterHost],
+    nodes: Sequence[ClusterHost],
     *,
     service_ip: str,
     hollow: bool = False,
@@ -70,7 +70,7 @@ def identities(
         "apiserver": Subject(
             "system:apiserver",
             ("system:masters",),
-            hosts=unique((*SERVICE_NAMES, service_ip, *LOCAL_NAMES, *reach, *sans)),
+            hosts=unique_hosts((*SERVICE_NAMES, service_ip, *LOCAL_NAMES, *reach, *sans)),
             server=True,
         ),
         "apiserver-kubelet-client": Subject("system:apiserver", ("system:masters",)),
@@ -84,14 +84,16 @@ def identities(
         found[f"store-{master.name}"] = Subject(
             "system:store",
             ("system:store",),
-            hosts=unique((master.name, master.address, *LOCAL_NAMES)),
+            hosts=unique_hosts((master.name, master.address, *LOCAL_NAMES)),
             server=True,
         )
     if hollow:
         found["hollow"] = Subject(
             HOLLOW_NODES,
             (NODES,),
-            hosts=unique((*LOCAL_NAMES, *(part for n in nodes for part in (n.name, n.address)))),
+            hosts=unique_hosts(
+                (*LOCAL_NAMES, *(part for n in nodes for part in (n.name, n.address)))
+            ),
             server=True,
         )
     for node in nodes:

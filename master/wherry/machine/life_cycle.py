@@ -37,7 +37,7 @@ class Stage(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class StageRule:
     """What holds in a stage.
 
     Attributes:
@@ -66,44 +66,46 @@ def _is_upgrading(directory: Path) -> bool:
 
 
 STAGES: Final = {
-    Stage.JOINING: Rule("join.unfinished", command="wherry join", usable=False),
-    Stage.RESTORING: Rule("restore.unfinished", command="wherry restore", usable=False),
-    Stage.RECOVERING: Rule("recovery.unfinished"),
-    Stage.RESTORED: Rule("restore.unstarted", _restored_by_earlier_release),
-    Stage.UPGRADING: Rule(holds=_is_upgrading, command="sudo wherry install"),
-    Stage.INSTALLED: Rule(holds=is_installed),
-    Stage.MANUAL: Rule("pki"),
-    Stage.NEW: Rule(holds=lambda _directory: True),
+    Stage.JOINING: StageRule("join.unfinished", command="wherry join", usable=False),
+    Stage.RESTORING: StageRule("restore.unfinished", command="wherry restore", usable=False),
+    Stage.RECOVERING: StageRule("recovery.unfinished"),
+    Stage.RESTORED: StageRule("restore.unstarted", _restored_by_earlier_release),
+    Stage.UPGRADING: StageRule(holds=_is_upgrading, command="sudo wherry install"),
+    Stage.INSTALLED: StageRule(holds=is_installed),
+    Stage.MANUAL: StageRule("pki"),
+    Stage.NEW: StageRule(holds=lambda _directory: True),
 }
 """The first stage that holds is the machine's."""
 
 
-def marker(directory: Path, stage: Stage) -> Path:
+def stage_marker_file(directory: Path, stage: Stage) -> Path:
     """Return the file that marks `stage`."""
     return directory / STAGES[stage].marker
 
 
-def is_in(directory: Path, stage: Stage) -> bool:
+def is_in_stage(directory: Path, stage: Stage) -> bool:
     """Tell whether `stage` holds, even if an earlier one of the table does too."""
     rule = STAGES[stage]
-    return (bool(rule.marker) and marker(directory, stage).exists()) or rule.holds(directory)
+    return (bool(rule.marker) and stage_marker_file(directory, stage).exists()) or rule.holds(
+        directory
+    )
 
 
 def stage_of(directory: Path) -> Stage:
     """Return the stage of the machine whose data directory is `directory`."""
-    return next(stage for stage in STAGES if is_in(directory, stage))
+    return next(stage for stage in STAGES if is_in_stage(directory, stage))
 
 
-def begin(directory: Path, stage: Stage) -> None:
+def begin_stage(directory: Path, stage: Stage) -> None:
     """Write the marker of `stage`, durably."""
-    marker(directory, stage).touch()
+    stage_marker_file(directory, stage).touch()
     sync_directory(directory)
 
 
-def end(directory: Path, stage: Stage) -> None:
+def end_stage(directory: Path, stage: Stage) -> None:
     """Remove the marker of `stage`, durably, if it is there."""
-    if marker(directory, stage).exists():
-        marker(directory, stage).unlink()
+    if stage_marker_file(directory, stage).exists():
+        stage_marker_file(directory, stage).unlink()
         sync_directory(directory)
 
 

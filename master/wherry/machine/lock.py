@@ -32,7 +32,7 @@ _LOOK_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class LockHolder:
     """The process that holds a data directory's lock; `pid` is 0 if DIR/lock does not name it.
 
     Attributes:
@@ -62,7 +62,7 @@ class Holder:
         return f"'{self.command}' (pid {self.pid})" if self.pid else "another Wherry process"
 
 
-class Lock:
+class DataDirectoryLock:
     """The held flock on a data directory; child processes inherit `descriptor`."""
 
     def __init__(self, directory: Path, descriptor: int) -> None:
@@ -70,13 +70,15 @@ class Lock:
         self._path = directory / FILE_NAME
         self._file: int | None = None
 
-    def describe(self, own: Holder) -> None:
+    def write_holder(self, own: LockHolder) -> None:
         """Write `own` as JSON to DIR/lock, unless it is there already; write errors are ignored."""
         data = json.dumps(asdict(own)).encode() + b"\n"
         with suppress(OSError):
             if self._file is None:
                 self._file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o644)
-                fcntl.flock(self._file, fcntl.LOCK_EX)  # waits only for a `holder` that looks
+                fcntl.flock(
+                    self._file, fcntl.LOCK_EX
+                )  # waits only for a `current_holder` that looks
             if os.pread(self._file, len(data), 0) != data:
                 os.pwrite(self._file, data, 0)
                 os.ftruncate(self._file, len(data))
@@ -89,7 +91,9 @@ class Lock:
 
 
 @contextmanager
-def locked(directory: Path, command: str, *, wait_s: float = LEFTOVERS_S) -> Iterator[Lock]:
+def lock_data_directory(
+    directory: Path, command: str, *, wait_s: float = LEFTOVERS_S
+) -> Iterator[DataDirectoryLock]:
     """Hold the lock of a data directory, which is made if it is missing.
 
     Args:
@@ -107,42 +111,42 @@ def locked(directory: Path, command: str, *, wait_s: float = LEFTOVERS_S) -> Ite
         raise ConfigError(
             f"cannot write {directory}: {error.strerror}; choose another --data-dir"
         ) from error
-    lock = Lock(directory, descriptor)
+    lock = DataDirectoryLock(directory, descriptor)
     try:
         looks = round(wait_s / _LOOK_S)
-        while not _try(descriptor, fcntl.LOCK_EX):
-            other = _living(directory)
+        while not _try_flock(descriptor, fcntl.LOCK_EX):
+            other = _live_holder(directory)
             if other is not None or looks <= 0:
-                raise ConfigError(in_use(directory, other or Holder()))
+                raise ConfigError(in_use_message(directory, other or LockHolder()))
             looks -= 1
             time.sleep(_LOOK_S)
-        if _store_answers(directory):
-            raise ConfigError(in_use(directory, Holder()))
-        lock.describe(Holder(command, os.getpid()))
+        if _is_store_listening(directory):
+            raise ConfigError(in_use_message(directory, LockHolder()))
+        lock.write_holder(LockHolder(command, os.getpid()))
         yield lock
     finally:
         lock.close()
 
 
-def holder(directory: Path) -> Holder | None:
+def current_holder(directory: Path) -> LockHolder | None:
     """Return the process that holds a data directory, None if it is free; writes nothing."""
-    if (found := _living(directory)) is not None:
+    if (found := _live_holder(directory)) is not None:
         return found
-    return Holder() if _is_locked(directory) or _store_answers(directory) else None
+    return LockHolder() if _is_locked(directory) or _is_store_listening(directory) else None
 
 
-def in_use(directory: Path, other: Holder) -> str:
+def in_use_message(directory: Path, other: LockHolder) -> str:
     """Return the error message of a command that needs a directory which `other` holds."""
     find = "" if other.pid else f" ('fuser -v {directory} {directory}/store.sock' lists it)"
     return f"{directory} is in use by {other}{find}: stop that first, or choose another --data-dir"
 
 
-def _living(directory: Path) -> Holder | None:
+def _live_holder(directory: Path) -> LockHolder | None:
     return last_holder(directory) if _is_locked(directory / FILE_NAME) else None
 
 
-def last_holder(directory: Path) -> Holder:
-    """Read the last holder's record from DIR/lock; return an empty `Holder` if that fails.
+def last_holder(directory: Path) -> LockHolder:
+    """Read the last holder's record from DIR/lock; return an empty `LockHolder` if that fails.
 
     A record of an earlier release, which does not say how it ended, gets `ended="unknown"`.
     """
@@ -150,10 +154,10 @@ def last_holder(directory: Path) -> Holder:
     try:
         # The first line: a longer text may stand behind it until the holder has cut the file.
         values = json.loads(path.read_bytes().partition(b"\n")[0])
-        known = {key: values[key] for key in Holder.__dataclass_fields__ if key in values}
-        return Holder(**{"ended": "unknown", **known, "roles": tuple(values["roles"])})
+        known = {key: values[key] for key in LockHolder.__dataclass_fields__ if key in values}
+        return LockHolder(**{"ended": "unknown", **known, "roles": tuple(values["roles"])})
     except (OSError, ValueError, KeyError, TypeError):
-        return Holder()
+        return LockHolder()
 
 
 def _is_locked(path: Path) -> bool:
@@ -162,12 +166,12 @@ def _is_locked(path: Path) -> bool:
     except OSError:
         return False
     try:
-        return not _try(descriptor, fcntl.LOCK_SH)
+        return not _try_flock(descriptor, fcntl.LOCK_SH)
     finally:
         os.close(descriptor)
 
 
-def _try(descriptor: int, kind: int) -> bool:
+def _try_flock(descriptor: int, kind: int) -> bool:
     """Try a non-blocking flock of `kind`; return False only if another process holds it.
 
     On a file system without locks, such as NFS for a directory, it always returns True.
@@ -179,7 +183,7 @@ def _try(descriptor: int, kind: int) -> bool:
     return True
 
 
-def _store_answers(directory: Path) -> bool:
+def _is_store_listening(directory: Path) -> bool:
     """Tell whether a store listens on `store.sock` in `directory`.
 
     One that was started by hand, or by an older release, runs without holding the lock.

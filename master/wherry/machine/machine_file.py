@@ -11,9 +11,9 @@ from typing import Any
 
 import yaml
 
-from wherry.api.yaml_text import spell
-from wherry.machine.layout import Host
-from wherry.machine.plan import at
+from wherry.api.yaml_text import original_text
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import join_host_port
 from wherry.machine.settings.values import IDENTITY, Values, as_list
 from wherry.process.config_file import parse_config
 
@@ -35,7 +35,7 @@ class JoinedMachine:
         flags: Further flags of `wherry up`: those that all masters have.
     """
 
-    host: Host
+    host: ClusterHost
     apiservers: tuple[str, ...]
     roles: tuple[str, ...] = ("node",)
     flags: Mapping[str, str | int | list[str]] = field(default_factory=dict)
@@ -64,10 +64,10 @@ def parse_values(data: bytes) -> Values:
     values: Values = {}
     for flag, value in found.items():
         if isinstance(value, list):
-            values[flag] = [spell(each) for each in value]
+            values[flag] = [original_text(each) for each in value]
         elif value is not None:
             is_list = flag in ("role", "apiserver") or flag.endswith("-arg")
-            values[flag] = [spell(value)] if is_list else spell(value)
+            values[flag] = [original_text(value)] if is_list else original_text(value)
     return values
 
 
@@ -79,19 +79,19 @@ def parse_machine(data: bytes) -> JoinedMachine | None:
     if not name or not address or not ("master" in roles or any(":" in door for door in doors)):
         return None
     flags = {k: v for k, v in values.items() if k not in IDENTITY and isinstance(v, str)}
-    return JoinedMachine(Host(name, address), tuple(doors), tuple(roles), flags)
+    return JoinedMachine(ClusterHost(name, address), tuple(doors), tuple(roles), flags)
 
 
-def doors(addresses: Sequence[str], port: int, *, first: str) -> tuple[str, ...]:
+def grpc_endpoints(addresses: Sequence[str], port: int, *, first: str) -> tuple[str, ...]:
     """Return the gRPC endpoints of the masters at `addresses`, beginning with `first`.
 
     Where no addresses are published (a master on loopback) `first` is all there is.
     """
     ordered = sorted(set(addresses), key=lambda a: (a != first, a)) or [first]
-    return tuple(at(a, port) for a in ordered)
+    return tuple(join_host_port(a, port) for a in ordered)
 
 
-def addresses_of(endpoints: Mapping[str, Any]) -> list[str]:
+def endpoint_addresses(endpoints: Mapping[str, Any]) -> list[str]:
     """Return the addresses of an Endpoints object: for that of Service `kubernetes`, the masters."""
     return [
         entry["ip"]

@@ -15,7 +15,9 @@ from wherry.machine.remedy import SetFlags
 log = logging.getLogger(__name__)
 
 
-def own_name(directory: Path, given: str, host_name: str, address: str, *, master: bool) -> str:
+def resolve_machine_name(
+    directory: Path, given: str, host_name: str, address: str, *, master: bool
+) -> str:
     """Return the machine's name for this start: the one that its data directory already has.
 
     A new directory gets `given`, or else the host name.
@@ -32,10 +34,10 @@ def own_name(directory: Path, given: str, host_name: str, address: str, *, maste
     """
     wanted = given or host_name
     if master:
-        stored, likely = _of_master(directory, wanted, address)
+        stored, likely = _stored_master_names(directory, wanted, address)
         remedy = "a master is renamed by replacing it (see 'wherry docs masters')"
     else:
-        stored = likely = _of_node(directory, wanted)
+        stored = likely = _stored_node_name(directory, wanted)
         remedy = f"for a new node run 'wherry join' with --name {wanted}"
     if given and stored not in ("", given):
         back = SetFlags(service_of(directory), {"name": stored})
@@ -48,7 +50,7 @@ def own_name(directory: Path, given: str, host_name: str, address: str, *, maste
     return likely
 
 
-def _of_master(directory: Path, wanted: str, address: str) -> tuple[str, str]:
+def _stored_master_names(directory: Path, wanted: str, address: str) -> tuple[str, str]:
     """Return a master's (name in the store's log, most likely former name).
 
     Both are "" if `cluster.yaml` already lists the name `wanted`.
@@ -66,16 +68,16 @@ def name_in_store(directory: Path) -> str:
     if not directory.is_dir():
         return ""
     # Late: an ordinary start does not read the log, and `up` stays small while it runs.
-    from wherry.store.raft.record import identity
-    from wherry.store.tools.files import ReadOnly
+    from wherry.store.raft.record import read_wal_meta
+    from wherry.store.tools.files import ReadOnlyDirectory
 
     try:
-        meta = identity(ReadOnly(directory))
+        meta = read_wal_meta(ReadOnlyDirectory(directory))
     except (ConfigError, OSError):
         return ""  # the store says what is wrong with its log
     return meta.member if meta else ""
 
 
-def _of_node(directory: Path, wanted: str) -> str:
+def _stored_node_name(directory: Path, wanted: str) -> str:
     names = [path.stem.removeprefix("agent-") for path in directory.glob("pki/agent-*.crt")]
     return names[0] if len(names) == 1 and wanted not in names else ""

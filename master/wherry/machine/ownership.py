@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from wherry.agent.images.registries import HEADER, HOSTS_FILE, TLS_PREFIX
-from wherry.machine.backup.last_restore import read_restored
+from wherry.machine.backup.last_restore import read_restored_files
 from wherry.machine.data_directory import SHARED, is_ours
 from wherry.machine.install import paths
 
@@ -18,7 +18,7 @@ def own_files(data_dir: Path, certs: Path = paths.CERTS) -> tuple[Path, ...]:
         for pattern in patterns
         for path in (data_dir / folder).glob(pattern)
     }
-    for name in read_restored(data_dir):
+    for name in read_restored_files(data_dir):
         top = name.partition("/")[0]
         if (top in SHARED or not is_ours(top)) and (data_dir / name).is_file():
             found.add(data_dir / name)
@@ -38,14 +38,14 @@ def other_files(
     `own` are Wherry's files. A folder that contains none of them is listed as a whole.
     """
 
-    def others(path: Path) -> Iterator[Path]:
+    def foreign_paths(path: Path) -> Iterator[Path]:
         if any(path in each.parents for each in own):
             for inner in path.glob("*"):
-                yield from others(inner)
+                yield from foreign_paths(inner)
         elif path not in own:
             yield path
 
     places = [path for path in data_dir.glob("*") if not is_ours(path.name)]
     for folder in (*(data_dir / name for name in SHARED), certs):
         places += folder.glob("*")
-    return tuple(sorted(found for place in places for found in others(place)))
+    return tuple(sorted(found for place in places for found in foreign_paths(place)))

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.layout import Host, addon_identity
+from wherry.machine.layout import ClusterHost, addon_identity
 from wherry.machine.parts import controller_flags
-from wherry.machine.ports import TCP, Port
+from wherry.machine.ports import TCP, ListenPort
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 
 PORTS: Final = {port.name: port.number for port in TCP}
@@ -36,7 +36,7 @@ def ports_from(first: int) -> dict[str, int]:
     return {name: first + offset for offset, name in enumerate(PORTS)}
 
 
-def at(host: str, port: int) -> str:
+def join_host_port(host: str, port: int) -> str:
     """Return HOST:PORT, an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -51,22 +51,22 @@ class Addon:
     """The container image that replaces `$image` in the add-on's manifests."""
     has_process: bool
     """Whether the add-on runs a process on the masters: its folder has a `master.py`."""
-    ports: tuple[Port, ...] = ()
+    ports: tuple[ListenPort, ...] = ()
     """The TCP ports of the add-on's process that other machines connect to."""
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
+class MachineConfig:
     """The settings of `wherry up` for this machine and its cluster."""
 
-    host: Host
+    host: ClusterHost
     directory: Path
     ports: dict[str, int]
     roles: frozenset[str]
     runtime: str = "hollow"
     nodes: int = 1
     ephemeral: bool = False
-    masters: tuple[Host, ...] = ()
+    masters: tuple[ClusterHost, ...] = ()
     apiservers: tuple[str, ...] = ()
     """The API servers' gRPC addresses on a node that has joined; if set, `masters` is ignored."""
     joins: bool = False
@@ -102,7 +102,7 @@ class Machine:
     """The built-in parts that `--disable` turns off (see `wherry.machine.parts`)."""
     addons: tuple[Addon, ...] = ()
 
-    def flags_of(self, process: str) -> tuple[str, ...]:
+    def extra_flags_for(self, process: str) -> tuple[str, ...]:
         """Return the further flags of a process."""
         return self.arguments.get(process, ())
 
@@ -112,12 +112,12 @@ class Machine:
         return "" if self.yields_address else self.api_address
 
     @property
-    def pki(self) -> Path:
+    def pki_directory(self) -> Path:
         """Return the directory of the certificates and keys."""
         return self.directory / "pki"
 
     @property
-    def manifests(self) -> Path:
+    def manifests_directory(self) -> Path:
         """Return the directory of manifests that a master applies to the cluster automatically."""
         return self.directory / "manifests"
 
@@ -133,16 +133,18 @@ class Machine:
         return "master" not in self.roles and one
 
     @property
-    def doors(self) -> list[str]:
+    def grpc_endpoints(self) -> list[str]:
         """Return the API servers' gRPC addresses as HOST:PORT; a master's own comes first."""
         masters = sorted(self.masters, key=lambda m: m != self.host)
-        return list(self.apiservers) or [at(m.address, self.ports["grpc"]) for m in masters]
+        return list(self.apiservers) or [
+            join_host_port(m.address, self.ports["grpc"]) for m in masters
+        ]
 
     @property
-    def other_stores(self) -> list[str]:
+    def other_store_endpoints(self) -> list[str]:
         """Return HOST:PORT of the other masters' stores, used while the local store is down."""
         port = self.ports["store-rpc"]
-        return [at(m.address, port) for m in self.masters if m != self.host]
+        return [join_host_port(m.address, port) for m in self.masters if m != self.host]
 
     @property
     def stores_file(self) -> Path:
@@ -155,13 +157,13 @@ class Machine:
         return self.directory / "masters"
 
     @property
-    def api_servers(self) -> Path:
+    def api_servers_file(self) -> Path:
         """Return the file of the API servers' gRPC addresses; `wherry up` keeps it current."""
         return self.directory / "apiservers"
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedProcess:
     """A process for `wherry up` to run as `python -m MODULE ARGUMENTS`.
 
     `health_port` is the loopback port of its /readyz.
@@ -178,20 +180,28 @@ class Planned:
     """Whether `wherry up` counts as started, and keeps running, while this process fails."""
 
 
-def plan(machine: Machine) -> list[Planned]:
+def plan_processes(machine: MachineConfig) -> list[PlannedProcess]:
     """Return the processes of this machine, in the order to start them."""
-    master: list[Planned] = []
-    node: list[Planned] = []
+    master: list[PlannedProcess] = []
+    node: list[PlannedProcess] = []
     if "master" in machine.roles:
-        master += [_store(machine)] if machine.has_store else []
-        master += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
+        master += [_plan_store(machine)] if machine.has_store else []
+        master += [
+            _plan_apiserver(machine),
+            *_plan_scheduler_and_controllers(machine),
+            *_plan_addons(machine),
+        ]
     if "node" in machine.roles:
-        node += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
+        node += (
+            [_plan_hollow_agent(machine)]
+            if machine.runtime == "hollow"
+            else _plan_node_processes(machine)
+        )
     master, node = ([p for p in role if p.name not in machine.disabled] for role in (master, node))
     return [*_with_metrics(master, "apiserver"), *_with_metrics(node, "agent")]
 
 
-def _with_metrics(planned: list[Planned], server: str) -> list[Planned]:
+def _with_metrics(planned: list[PlannedProcess], server: str) -> list[PlannedProcess]:
     """Let the process `server` also serve the metrics of the others."""
     flags = [f"--metrics-of={p.name}={p.health_port}" for p in planned if p.name != server]
     return [
@@ -200,9 +210,11 @@ def _with_metrics(planned: list[Planned], server: str) -> list[Planned]:
     ]
 
 
-def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:
+def _plan_process(
+    machine: MachineConfig, name: str, flags: Sequence[str | int | Path]
+) -> PlannedProcess:
     port = machine.ports[f"{name}-health"]
-    arguments = (name, *map(str, flags), *machine.flags_of(name), "--health-port", str(port))
+    arguments = (name, *map(str, flags), *machine.extra_flags_for(name), "--health-port", str(port))
     after: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
     if name == "apiserver" and machine.has_store:
@@ -212,11 +224,11 @@ def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> 
             uses = ("apiserver",)
         else:
             after = ("apiserver",)
-    return Planned(name, arguments, port, after, uses, dispensable=name in _DISPENSABLE)
+    return PlannedProcess(name, arguments, port, after, uses, dispensable=name in _DISPENSABLE)
 
 
-def _tls(machine: Machine, identity: str) -> list[str | Path]:
-    pki = machine.pki
+def _tls_flags(machine: MachineConfig, identity: str) -> list[str | Path]:
+    pki = machine.pki_directory
     return [
         *("--ca-file", pki / "ca.crt"),
         *("--cert-file", pki / f"{identity}.crt"),
@@ -224,19 +236,21 @@ def _tls(machine: Machine, identity: str) -> list[str | Path]:
     ]
 
 
-def _client(machine: Machine, identity: str) -> list[str | Path]:
+def _client_flags(machine: MachineConfig, identity: str) -> list[str | Path]:
     """Return the flags with which a process connects to the API servers as `identity`.
 
     The addresses are read from a file, which changes as masters come and go.
     """
-    return ["--apiserver", f"file://{machine.api_servers}", *_tls(machine, identity)]
+    return ["--apiserver", f"file://{machine.api_servers_file}", *_tls_flags(machine, identity)]
 
 
-def _store(machine: Machine) -> Planned:
+def _plan_store(machine: MachineConfig) -> PlannedProcess:
     ports, name = machine.ports, machine.host.name
     address = machine.host.address
-    cluster = ",".join(f"{m.name}={at(m.address, ports['peer'])}" for m in machine.masters)
-    return _planned(
+    cluster = ",".join(
+        f"{m.name}={join_host_port(m.address, ports['peer'])}" for m in machine.masters
+    )
+    return _plan_process(
         machine,
         "store",
         [
@@ -248,24 +262,24 @@ def _store(machine: Machine) -> Planned:
             *("--listen-peer", f"{address}:{ports['peer']}"),
             *("--listen-client-rpc", f"{address}:{ports['store-rpc']}"),
             *("--listen-etcd", f"{address}:{ports['etcd']}"),
-            *_tls(machine, f"store-{name}"),
+            *_tls_flags(machine, f"store-{name}"),
         ],
     )
 
 
-def _apiserver(machine: Machine) -> Planned:
-    pki, ports = machine.pki, machine.ports
+def _plan_apiserver(machine: MachineConfig) -> PlannedProcess:
+    pki, ports = machine.pki_directory, machine.ports
     own = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
     stores = ["--store", "memory://" if machine.ephemeral else own]
     if machine.datastore:
-        stores = [*machine.datastore.arguments(), f"--etcd-holds={machine.datastore_id}"]
+        stores = [*machine.datastore.apiserver_arguments(), f"--etcd-holds={machine.datastore_id}"]
     front_proxy: list[str | Path] = [
         *("--proxy-client-cert-file", pki / "front-proxy-client.crt"),
         *("--proxy-client-key-file", pki / "front-proxy-client.key"),
         *("--requestheader-client-ca-file", pki / "front-proxy-ca.crt"),
         *("--requestheader-allowed-names", "front-proxy-client"),
     ]
-    return _planned(
+    return _plan_process(
         machine,
         "apiserver",
         [
@@ -293,43 +307,45 @@ def _apiserver(machine: Machine) -> Planned:
     )
 
 
-def _deciders(machine: Machine) -> list[Planned]:
+def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProcess]:
     moved = sorted(set(machine.ports.values()) - set(PORTS.values()))
     further = [port.number for addon in machine.addons for port in addon.ports]
     signing: list[str | Path] = [
-        *("--cluster-signing-cert-file", machine.pki / "ca.crt"),
-        *("--cluster-signing-key-file", machine.pki / "ca.key"),
+        *("--cluster-signing-cert-file", machine.pki_directory / "ca.crt"),
+        *("--cluster-signing-key-file", machine.pki_directory / "ca.key"),
         *("--cluster-signing-duration", machine.signing_duration),
     ]
     election = ("--leader-elect-masters", machine.masters_file)
     return [
-        _planned(
+        _plan_process(
             machine,
             "scheduler",
-            [*_client(machine, "scheduler"), *election],
+            [*_client_flags(machine, "scheduler"), *election],
         ),
-        _planned(
+        _plan_process(
             machine,
             "controller-manager",
             [
-                *_client(machine, "controller-manager"),
+                *_client_flags(machine, "controller-manager"),
                 *election,
-                *("--kube-root-ca-file", machine.pki / "ca.crt"),
-                *("--service-account-private-key-file", machine.pki / "sa.key"),
-                *("--manifests", machine.manifests),
+                *("--kube-root-ca-file", machine.pki_directory / "ca.crt"),
+                *("--service-account-private-key-file", machine.pki_directory / "sa.key"),
+                *("--manifests", machine.manifests_directory),
                 *("--manifests-masters", machine.masters_file),
                 *(f"--service-lb-reserved-port={port}" for port in (*moved, *further)),
                 *(f"--service-lb-reserved-address={one}" for one in [machine.api_address] if one),
                 *(signing if machine.signs else ()),
                 *controller_flags(
-                    machine.disabled, machine.cluster_cidr, machine.flags_of("controller-manager")
+                    machine.disabled,
+                    machine.cluster_cidr,
+                    machine.extra_flags_for("controller-manager"),
                 ),
             ],
         ),
     ]
 
 
-def _addons(machine: Machine) -> Iterator[Planned]:
+def _plan_addons(machine: MachineConfig) -> Iterator[PlannedProcess]:
     first = _ADDON_HEALTH if machine.ports == PORTS else max(machine.ports.values()) + 1
     for port, addon in enumerate((each for each in machine.addons if each.has_process), first):
         name = addon_identity(addon.name)
@@ -337,11 +353,11 @@ def _addons(machine: Machine) -> Iterator[Planned]:
             *("--name", addon.name, "--bind-address", machine.host.address),
             *("--master-name", machine.host.name, "--data-dir", machine.directory),
             *("--secure-port", machine.ports["secure"], "--masters", machine.masters_file),
-            *("--tls-cert-file", machine.pki / "apiserver.crt"),
-            *("--tls-private-key-file", machine.pki / "apiserver.key"),
-            *(*_client(machine, name), "--health-port", port),
+            *("--tls-cert-file", machine.pki_directory / "apiserver.crt"),
+            *("--tls-private-key-file", machine.pki_directory / "apiserver.key"),
+            *(*_client_flags(machine, name), "--health-port", port),
         )
-        yield Planned(
+        yield PlannedProcess(
             name,
             tuple(map(str, flags)),
             port,
@@ -351,8 +367,8 @@ def _addons(machine: Machine) -> Iterator[Planned]:
         )
 
 
-def _hollow(machine: Machine) -> Planned:
-    return _planned(
+def _plan_hollow_agent(machine: MachineConfig) -> PlannedProcess:
+    return _plan_process(
         machine,
         "agent",
         [
@@ -362,12 +378,12 @@ def _hollow(machine: Machine) -> Planned:
             *("--node-ip", machine.host.address),
             *("--port", machine.ports["agent"]),
             *("--root-dir", machine.directory / "agent"),
-            *_client(machine, _hollow_identity(machine)),
+            *_client_flags(machine, _hollow_identity(machine)),
         ],
     )
 
 
-def _hollow_identity(machine: Machine) -> str:
+def _hollow_identity(machine: MachineConfig) -> str:
     """Return the base name of the hollow agent's certificate file.
 
     Hollow nodes share the certificate `hollow`, unless the machine has joined a cluster.
@@ -375,15 +391,15 @@ def _hollow_identity(machine: Machine) -> str:
     return agent_identity(machine.host) if machine.apiservers else "hollow"
 
 
-def agent_identity(host: Host) -> str:
+def agent_identity(host: ClusterHost) -> str:
     """Return the base name, `agent-NAME`, of the certificate and key files of a node's agent."""
     return f"agent-{host.name}"
 
 
-def listeners(machine: Machine) -> list[tuple[str, str, int]]:
+def required_listen_ports(machine: MachineConfig) -> list[tuple[str, str, int]]:
     """Return (name, address, port) of the TCP ports without which a process does not start."""
     found: list[tuple[str, str, int]] = []
-    for planned in plan(machine):
+    for planned in plan_processes(machine):
         own = (port.name for port in TCP if port.process == planned.name)
         names = [name for name in own if not name.endswith("-health")]
         found += [(name, machine.host.address, machine.ports[name]) for name in names]
@@ -391,16 +407,18 @@ def listeners(machine: Machine) -> list[tuple[str, str, int]]:
     return found
 
 
-def _node(machine: Machine) -> list[Planned]:
+def _plan_node_processes(machine: MachineConfig) -> list[PlannedProcess]:
     name, directory = machine.host.name, machine.directory
     addresses = filter(None, (machine.host.address, machine.ipv6_address))
     dns = dns_addresses(machine.service_cidr)
     # Another DNS server runs in pods, so its Service needs rules like any other.
     answered_here = [""] if "dns" in machine.disabled else dns
     gate = () if "proxy" in machine.disabled else ("--proxy-state-dir", directory / "proxy")
-    domain = [flag for flag in machine.flags_of("agent") if flag.startswith("--cluster-domain=")]
+    domain = [
+        flag for flag in machine.extra_flags_for("agent") if flag.startswith("--cluster-domain=")
+    ]
     return [
-        _planned(
+        _plan_process(
             machine,
             "overlay",
             [
@@ -408,10 +426,10 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--public-ip", machine.host.address),
                 *(("--public-ipv6", machine.ipv6_address) if machine.ipv6_address else ()),
                 *("--state-dir", directory / "overlay"),
-                *_client(machine, agent_identity(machine.host)),
+                *_client_flags(machine, agent_identity(machine.host)),
             ],
         ),
-        _planned(
+        _plan_process(
             machine,
             "agent",
             [
@@ -423,10 +441,10 @@ def _node(machine: Machine) -> list[Planned]:
                 *(f"--cluster-dns={address}" for address in dns[:1]),
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
-                *_client(machine, agent_identity(machine.host)),
+                *_client_flags(machine, agent_identity(machine.host)),
             ],
         ),
-        _planned(
+        _plan_process(
             machine,
             "proxy",
             [
@@ -435,16 +453,16 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--service-cidr", machine.service_cidr),
                 *("--state-dir", directory / "proxy"),
                 *(f"--cluster-dns={address}" for address in answered_here),
-                *_client(machine, "proxy"),
+                *_client_flags(machine, "proxy"),
             ],
         ),
-        _planned(
+        _plan_process(
             machine,
             "dns",
             [
                 *("--state-dir", directory / "dns"),
                 *(f"--listen={address}" for address in dns),
-                *_client(machine, "dns"),
+                *_client_flags(machine, "dns"),
                 *domain,
             ],
         ),

@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 
 @dataclass(frozen=True, slots=True)
-class Port:
+class ListenPort:
     """A network port that one Wherry process listens on, with its default number and its clients.
 
     Attributes:
@@ -28,42 +28,46 @@ class Port:
 
 
 TCP: Final = (
-    Port("secure", 6443, "apiserver", "users, pods", "the API: kubectl, client libraries, gRPC"),
-    Port("grpc", 6444, "apiserver", "nodes", "the API for agents, overlay, proxies, DNS"),
-    Port("etcd", 2379, "store"),
-    Port("peer", 2380, "store", "masters", "replication of the store"),
-    Port("store-rpc", 2381, "store", "masters", "API servers whose own store is down"),
-    Port("store-health", 2382, "store"),
-    Port("apiserver-health", 6445, "apiserver"),
-    Port("scheduler-health", 10259, "scheduler"),
-    Port("controller-manager-health", 10257, "controller-manager"),
-    Port(
+    ListenPort(
+        "secure", 6443, "apiserver", "users, pods", "the API: kubectl, client libraries, gRPC"
+    ),
+    ListenPort("grpc", 6444, "apiserver", "nodes", "the API for agents, overlay, proxies, DNS"),
+    ListenPort("etcd", 2379, "store"),
+    ListenPort("peer", 2380, "store", "masters", "replication of the store"),
+    ListenPort("store-rpc", 2381, "store", "masters", "API servers whose own store is down"),
+    ListenPort("store-health", 2382, "store"),
+    ListenPort("apiserver-health", 6445, "apiserver"),
+    ListenPort("scheduler-health", 10259, "scheduler"),
+    ListenPort("controller-manager-health", 10257, "controller-manager"),
+    ListenPort(
         "agent",
         10250,
         "agent",
         "masters, nodes, pods",
         "`kubectl logs`, `exec`, `port-forward`; `wherry volume move`; metrics",
     ),
-    Port("agent-health", 10248, "agent"),
-    Port("overlay-health", 10254, "overlay"),
-    Port("proxy-health", 10256, "proxy"),
-    Port("dns-health", 10258, "dns"),
+    ListenPort("agent-health", 10248, "agent"),
+    ListenPort("overlay-health", 10254, "overlay"),
+    ListenPort("proxy-health", 10256, "proxy"),
+    ListenPort("dns-health", 10258, "dns"),
 )
 """The TCP ports, numbered as in Kubernetes and etcd. Their order is that of `--ports-from`, and
 must stay."""
 
 TUNNELS: Final = (
-    Port("vxlan", 8472, "overlay", "nodes", "VXLAN: packets between pods of two hosts", "UDP"),
-    Port("wireguard", 51820, "overlay", "nodes", "the same with WireGuard", "UDP"),
-    Port("wireguard6", 51821, "overlay", "nodes", "the same with WireGuard, for IPv6", "UDP"),
+    ListenPort(
+        "vxlan", 8472, "overlay", "nodes", "VXLAN: packets between pods of two hosts", "UDP"
+    ),
+    ListenPort("wireguard", 51820, "overlay", "nodes", "the same with WireGuard", "UDP"),
+    ListenPort("wireguard6", 51821, "overlay", "nodes", "the same with WireGuard, for IPv6", "UDP"),
 )
 DNS: Final = tuple(
-    Port("dns", 53, "dns", "the node's own pods", "cluster DNS", protocol)
+    ListenPort("dns", 53, "dns", "the node's own pods", "cluster DNS", protocol)
     for protocol in ("UDP", "TCP")
 )
 
 
-def parse_ports(text: str, process: str) -> tuple[Port, ...]:
+def parse_ports(text: str, process: str) -> tuple[ListenPort, ...]:
     """Read an add-on's file `ports`: on each line a TCP port, and after `#` its purpose.
 
     Raises:
@@ -75,5 +79,5 @@ def parse_ports(text: str, process: str) -> tuple[Port, ...]:
         for word in words.split():
             if not word.isdecimal() or not 0 < int(word) < 65536:
                 raise ValueError(f"{word!r} is not a port number")
-            found.append(Port(process, int(word), process, "nodes", purpose.strip()))
+            found.append(ListenPort(process, int(word), process, "nodes", purpose.strip()))
     return tuple(found)

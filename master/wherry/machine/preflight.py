@@ -11,11 +11,11 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.directory import service_of
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.lists import read_masters, read_or_empty
-from wherry.machine.plan import Machine, listeners
-from wherry.machine.ranges import CLUSTER_CIDR, Ranges
+from wherry.machine.plan import MachineConfig, required_listen_ports
+from wherry.machine.ranges import CLUSTER_CIDR, ClusterRanges
 from wherry.machine.remedy import SetFlags
 from wherry.machine.up.address import has_address
 
@@ -24,7 +24,7 @@ _OTHER_PORTS: Final = "choose other ports with --ports-from"
 _CONNECT_S: Final = 2.0
 
 
-def check(machine: Machine) -> None:
+def run_preflight(machine: MachineConfig) -> None:
     """Check a machine's files, IP ranges, ports and runtime before `wherry up` starts.
 
     Settings that cannot work are refused, and those that do not work yet get a warning.
@@ -32,9 +32,9 @@ def check(machine: Machine) -> None:
     Raises:
         ConfigError: says what is wrong and the way out.
     """
-    if "master" not in machine.roles and not (machine.pki / "ca.crt").exists():
+    if "master" not in machine.roles and not (machine.pki_directory / "ca.crt").exists():
         raise ConfigError(
-            f"{machine.pki / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
+            f"{machine.pki_directory / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
             "run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
     if "master" in machine.roles and not machine.ephemeral:
@@ -55,7 +55,7 @@ def check(machine: Machine) -> None:
             log.warning("%s", why)
 
 
-def check_master_files(machine: Machine) -> None:
+def check_master_files(machine: MachineConfig) -> None:
     """Refuse to start a master that has lost `ca.crt`, `sa.key` or its list of masters.
 
     Creating these shared files anew would begin another cluster.
@@ -66,7 +66,9 @@ def check_master_files(machine: Machine) -> None:
     directory = machine.directory
     masters = read_masters(directory).masters
     has_store = any((directory / "store").glob("*.wal"))
-    lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
+    lost = [
+        path for name in ("ca.crt", "sa.key") if not (path := machine.pki_directory / name).exists()
+    ]
     if len(masters) > 1 and lost:
         raise ConfigError(f"{lost[0]} is missing: copy it from another master")
     joined = read_or_empty(directory / machine_file.FILE_NAME).startswith(machine_file.SIGNATURE)
@@ -83,14 +85,14 @@ def check_master_files(machine: Machine) -> None:
         )
 
 
-def why_no_address(machine: Machine) -> str | None:
+def why_no_address(machine: MachineConfig) -> str | None:
     """Return a problem message if no interface has the machine's address any more, else None."""
     if has_address(machine.host.address):
         return None
-    return f"{machine.host.address} is gone; {_other_address(machine)}"
+    return f"{machine.host.address} is gone; {_missing_address_advice(machine)}"
 
 
-def _other_address(machine: Machine) -> str:
+def _missing_address_advice(machine: MachineConfig) -> str:
     if machine.detects_address:
         return (
             "this machine does not have that address, and no route shows another: check its network"
@@ -104,15 +106,15 @@ def _other_address(machine: Machine) -> str:
     return f"this machine does not have that address: assign it again, or {change}"
 
 
-def last_ranges(data_dir: Path) -> Ranges | None:
+def last_ranges(data_dir: Path) -> ClusterRanges | None:
     """Return the pod and Service ranges of a master's last start; None before its first."""
     flags = read_masters(data_dir).flags
     if "service-cidr" not in flags:  # every start records it, and the pod range unless default
         return None
-    return Ranges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
+    return ClusterRanges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
 
 
-def check_ranges(machine: Machine) -> None:
+def check_ranges(machine: MachineConfig) -> None:
     """Refuse to start a master with other IP families than at its last start.
 
     Raises:
@@ -121,7 +123,7 @@ def check_ranges(machine: Machine) -> None:
     was = last_ranges(machine.directory)
     if was is None or machine.ephemeral:
         return
-    if was.dual_stack != Ranges(machine.cluster_cidr).dual_stack:
+    if was.dual_stack != ClusterRanges(machine.cluster_cidr).dual_stack:
         flags = {"cluster-cidr": was.pods, "service-cidr": was.services}
         back = SetFlags(service_of(machine.directory), flags)
         raise ConfigError(f"dual stack cannot be switched on or off in an existing cluster: {back}")
@@ -129,7 +131,7 @@ def check_ranges(machine: Machine) -> None:
         log.warning("--cluster-cidr was %s; pod IPs still follow NetworkConfig config", was.pods)
 
 
-def ipv6_address(given: str, host: Host, ranges: Ranges) -> str:
+def ipv6_address(given: str, host: ClusterHost, ranges: ClusterRanges) -> str:
     """Return a node's IPv6 address, "" without dual stack.
 
     Raises:
@@ -142,9 +144,9 @@ def ipv6_address(given: str, host: Host, ranges: Ranges) -> str:
             )
         return ""
     # Here: other clusters need not load pyroute2.
-    from wherry.host.addresses import ipv6_beside
+    from wherry.host.addresses import ipv6_of_same_interface
 
-    found = given or ipv6_beside(host.address)
+    found = given or ipv6_of_same_interface(host.address)
     if not found:
         raise ConfigError(
             f"dual stack needs an IPv6 address on the interface of {host.address}: add one, or "
@@ -156,7 +158,7 @@ def ipv6_address(given: str, host: Host, ranges: Ranges) -> str:
         raise ConfigError(f"--ipv6-address: {error}") from error
 
 
-def check_ports(machine: Machine) -> None:
+def check_ports(machine: MachineConfig) -> None:
     """Refuse to start if another program listens on a port of this machine's processes.
 
     Raises:
@@ -164,9 +166,9 @@ def check_ports(machine: Machine) -> None:
     """
     ways_out = {
         errno.EADDRINUSE: f"is another cluster running here? {_OTHER_PORTS}",
-        errno.EADDRNOTAVAIL: _other_address(machine),
+        errno.EADDRNOTAVAIL: _missing_address_advice(machine),
     }
-    for name, address, port in listeners(machine):
+    for name, address, port in required_listen_ports(machine):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         with socket.socket(family) as attempt:
             attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

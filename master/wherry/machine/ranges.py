@@ -27,7 +27,7 @@ def dns_addresses(service_cidr: str) -> list[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Ranges:
+class ClusterRanges:
     """The pod and Service IP ranges, as the values of `--cluster-cidr` and `--service-cidr`."""
 
     pods: str = CLUSTER_CIDR

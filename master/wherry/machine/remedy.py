@@ -14,7 +14,7 @@ from wherry.machine.data_directory import CREDENTIALS
 from wherry.machine.install import paths
 
 
-class Manager(StrEnum):
+class StartedBy(StrEnum):
     """The owner or program that starts `wherry up` on a machine."""
 
     OWNER = "owner"
@@ -24,61 +24,61 @@ class Manager(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class MachineService:
     """`wherry up` on the machine `name`, which is "" for the reader's own."""
 
-    manager: Manager = Manager.OWNER
+    manager: StartedBy = StartedBy.OWNER
     directory: str = ""
     name: str = ""
 
     @property
-    def installed(self) -> bool:
+    def is_installed(self) -> bool:
         """Tell whether `wherry install` changes its flags."""
-        return self.manager is not Manager.OWNER
+        return self.manager is not StartedBy.OWNER
 
     @property
-    def on(self) -> str:
+    def on_machine_phrase(self) -> str:
         """Return the words that name another machine."""
         return f" on {self.name}" if self.name else ""
 
     def command(self, verb: str) -> str:
         """Return the command that starts or restarts an installed service."""
         systemctl = f"sudo systemctl {verb} {paths.SERVICE}"
-        return systemctl if self.manager is Manager.SYSTEMD else "sudo wherry install"
+        return systemctl if self.manager is StartedBy.SYSTEMD else "sudo wherry install"
 
 
 @dataclass(frozen=True, slots=True)
-class Restart:
+class RestartMachine:
     """Restart all processes; pods keep running."""
 
-    service: Service
+    service: MachineService
 
     def __str__(self) -> str:
-        if self.service.installed:
-            return f"run '{self.service.command('restart')}'{self.service.on}"
-        return f"restart 'wherry up'{self.service.on}"
+        if self.service.is_installed:
+            return f"run '{self.service.command('restart')}'{self.service.on_machine_phrase}"
+        return f"restart 'wherry up'{self.service.on_machine_phrase}"
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class StopMachine:
     """Stop all processes."""
 
-    service: Service
+    service: MachineService
 
     def __str__(self) -> str:
-        if self.service.manager is Manager.SYSTEMD:
-            return f"run '{self.service.command('stop')}'{self.service.on}"
-        return f"stop 'wherry up'{self.service.on}"
+        if self.service.manager is StartedBy.SYSTEMD:
+            return f"run '{self.service.command('stop')}'{self.service.on_machine_phrase}"
+        return f"stop 'wherry up'{self.service.on_machine_phrase}"
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class StartMachine:
     """Start a machine whose settings have just been written."""
 
-    service: Service
+    service: MachineService
 
     def __str__(self) -> str:
-        if self.service.installed:
+        if self.service.is_installed:
             return "sudo wherry install"
         return shlex.join(["wherry", "up", "--data-dir", self.service.directory])
 
@@ -90,19 +90,19 @@ class SetFlags:
     `enabled` are the add-ons that the machine has now.
     """
 
-    service: Service
+    service: MachineService
     flags: dict[str, str]
     enabled: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        if self.service.installed:
-            words = [word for flag in self.flags.items() for word in self._for_installer(*flag)]
-            return f"run 'sudo wherry install {' '.join(words)}'{self.service.on}"
+        if self.service.is_installed:
+            words = [word for flag in self.flags.items() for word in self._installer_flags(*flag)]
+            return f"run 'sudo wherry install {' '.join(words)}'{self.service.on_machine_phrase}"
         words = [f"--{flag}={shlex.quote(value)}" for flag, value in self.flags.items()]
         verb = "restart" if self.service.name else "start"
-        return f"{verb} 'wherry up'{self.service.on} with {' '.join(words)}"
+        return f"{verb} 'wherry up'{self.service.on_machine_phrase} with {' '.join(words)}"
 
-    def _for_installer(self, flag: str, value: str) -> list[str]:
+    def _installer_flags(self, flag: str, value: str) -> list[str]:
         """Return the installer's flags, which add to a list where `wherry up` replaces it."""
         if flag == "enable":
             wanted, have = set(value.split(",")) - {""}, set(self.enabled)
@@ -118,16 +118,16 @@ class SetFlags:
 class DropFlag:
     """Run without the flag that the message has just named."""
 
-    service: Service
+    service: MachineService
 
     def __str__(self) -> str:
-        if self.service.installed:
+        if self.service.is_installed:
             return f"take that flag out of {paths.SETTINGS} and run 'sudo wherry install'"
         return "start 'wherry up' without that flag"
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class RunOnMaster:
     """Run a command on the master `name`."""
 
     name: str
@@ -138,7 +138,7 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class Copy:
+class CopyToMasters:
     """Copy a file from the master `source` to the `targets`; `files` has its path on each."""
 
     files: dict[str, str]
@@ -154,14 +154,23 @@ class Copy:
 class RenewCredentials:
     """Take the files of some credentials from `source`, which has their newest version."""
 
-    service: Service
+    service: MachineService
     source: str
     names: tuple[str, ...] = tuple(CREDENTIALS)
 
     def __str__(self) -> str:
         files = ", ".join(file for name in self.names for file in CREDENTIALS[name])
         into = self.service.directory
-        return f"copy {files} from {self.source} into {into}, and {Restart(self.service)}"
+        return f"copy {files} from {self.source} into {into}, and {RestartMachine(self.service)}"
 
 
-Remedy = RenewCredentials | Restart | Stop | Start | SetFlags | DropFlag | Run | Copy
+Remedy = (
+    RenewCredentials
+    | RestartMachine
+    | StopMachine
+    | StartMachine
+    | SetFlags
+    | DropFlag
+    | RunOnMaster
+    | CopyToMasters
+)

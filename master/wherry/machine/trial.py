@@ -17,15 +17,15 @@ from typing import Final
 
 from dnslib import RCODE, DNSError, DNSRecord
 
-from wherry.agent.images.overlayfs import why_refused
-from wherry.agent.probe.dial import inside
+from wherry.agent.images.overlayfs import overlayfs_problem
+from wherry.agent.probe.dial import in_network_namespace
 from wherry.agent.runtime.config import POD_UID, CgroupDriver, PodRef, SandboxConfig
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.api.errors import ConfigError, UnavailableError, WherryError
 from wherry.machine import lock
 from wherry.machine.install import paths
-from wherry.machine.install.facts import Trial
+from wherry.machine.install.facts import SmokeTestSettings
 from wherry.machine.install.readiness import StartFailedError
 from wherry.machine.install.services import has_systemd
 
@@ -40,7 +40,7 @@ _PULL_FAILED: Final = re.compile(
 """How containerd reports that a registry did not deliver; an image that cannot be unpacked differs."""
 
 
-def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
+def run_smoke_test(trial: SmokeTestSettings, warn: Callable[[str], None]) -> None:
     """Start a test pod sandbox, and resolve a cluster DNS name from it.
 
     If the sandbox image cannot be pulled, call `warn` and resolve the name from the host instead.
@@ -50,12 +50,12 @@ def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
         ConfigError: the runtime did not answer in time.
     """
     try:
-        warning = asyncio.run(_repeat(trial))
+        warning = asyncio.run(_attempt_with_retries(trial))
     except WherryError as error:
         if isinstance(error, RuntimeRefusedError) and error.code == "Unimplemented":
             raise StartFailedError(
                 f"no pod can start: the runtime at {trial.endpoint} serves no CRI ({error}); "
-                f"for the cause, look for 'failed to load plugin' in {_log_of(trial)}"
+                f"for the cause, look for 'failed to load plugin' in {_runtime_log_location(trial)}"
             ) from error
         kind = ConfigError if isinstance(error, UnavailableError) else StartFailedError
         raise kind(f"{error}\nto continue without this trial: --no-trial") from error
@@ -63,20 +63,20 @@ def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
         warn(warning)
 
 
-def _log_of(trial: Trial) -> str:
+def _runtime_log_location(trial: SmokeTestSettings) -> str:
     if trial.endpoint == paths.OWN_ENDPOINT and has_systemd():
         return f"'journalctl -u {paths.RUNTIME_SERVICE}'"
     return "containerd's log"
 
 
-async def _repeat(trial: Trial) -> str:
+async def _attempt_with_retries(trial: SmokeTestSettings) -> str:
     for _ in range(_ATTEMPTS - 1):
         _check_processes(trial.data_dir)
         try:
-            return await _attempt(trial)
+            return await _try_sandbox_and_dns(trial)
         except WherryError:
             await asyncio.sleep(_PAUSE_S)
-    return await _attempt(trial)
+    return await _try_sandbox_and_dns(trial)
 
 
 def _check_processes(data_dir: Path) -> None:
@@ -84,16 +84,16 @@ def _check_processes(data_dir: Path) -> None:
 
     `wherry up` keeps running without them, and an old CNI file would still give pods addresses.
     """
-    running = lock.holder(data_dir)
+    running = lock.current_holder(data_dir)
     for name in ("overlay", "dns"):
         if running and name in running.problems:
             raise ConfigError(f"pods would have no {name}: {running.problems[name]}")
 
 
-async def _attempt(trial: Trial) -> str:
+async def _try_sandbox_and_dns(trial: SmokeTestSettings) -> str:
     """Try once to start the test sandbox and resolve a name; return a warning, or ""."""
     if not trial.runs_pod:
-        _resolve(trial, netns="")
+        _resolve_cluster_dns(trial, netns="")
         return ""
     async with CriRuntime(trial.endpoint) as runtime:
         pod = PodRef("kube-system", _NAME, str(uuid.uuid4()))
@@ -105,9 +105,9 @@ async def _attempt(trial: Trial) -> str:
             sandbox = (await runtime.pod_status(pod)).sandbox
             if sandbox is None or not sandbox.ip:
                 raise ConfigError("a pod has started, and has no address: see /etc/cni/net.d")
-            _resolve(trial, await runtime.network_namespace(sandbox.id))
+            _resolve_cluster_dns(trial, await runtime.network_namespace(sandbox.id))
         except RuntimeRefusedError as error:
-            return await _explain(trial, runtime, error)
+            return await _diagnose_sandbox_error(trial, runtime, error)
         finally:
             for made in (await runtime.pod_status(pod)).sandboxes:
                 await runtime.stop_sandbox(made.id)
@@ -115,26 +115,28 @@ async def _attempt(trial: Trial) -> str:
     return ""
 
 
-async def _explain(trial: Trial, runtime: CriRuntime, error: RuntimeRefusedError) -> str:
+async def _diagnose_sandbox_error(
+    trial: SmokeTestSettings, runtime: CriRuntime, error: RuntimeRefusedError
+) -> str:
     """Diagnose why the runtime refused the test sandbox, and raise ConfigError with the cause.
 
     If only the sandbox image could not be pulled, return a warning instead.
     """
-    if why := why_refused(Path(await runtime.image_directory())):
+    if why := overlayfs_problem(Path(await runtime.image_directory())):
         raise ConfigError(
             f"no pod can start: {why}; mount ext4 or xfs there, or run 'wherry uninstall' and "
             "choose another --data-dir"
         ) from error
     if not _PULL_FAILED.search(str(error)):
         raise ConfigError(f"no pod can start: {error}") from error
-    _resolve(trial, netns="")
+    _resolve_cluster_dns(trial, netns="")
     return (
         "no pod was tried, and none can start until this node has the sandbox's image: give "
         f"--registry-mirror, or load it with 'wherry image load' (see 'wherry docs registries'); {error}"
     )
 
 
-def _resolve(trial: Trial, netns: str) -> None:
+def _resolve_cluster_dns(trial: SmokeTestSettings, netns: str) -> None:
     """Resolve `kubernetes.default` by cluster DNS from `netns` ("": the host), or raise."""
     if not trial.dns_address:
         return
@@ -145,7 +147,7 @@ def _resolve(trial: Trial, netns: str) -> None:
     family = socket.AF_INET6 if ":" in trial.dns_address else socket.AF_INET
     record = "AAAA" if family == socket.AF_INET6 else "A"
     try:
-        with inside(netns) if netns else nullcontext():
+        with in_network_namespace(netns) if netns else nullcontext():
             client = socket.socket(family, socket.SOCK_DGRAM)
         with client:
             client.settimeout(_ANSWER_S)

@@ -1,7 +1,7 @@
 """Inter-pod affinity and anti-affinity terms, compiled once for each pod. Pure.
 
 Pods made from one template have equal terms, so a term is a value that can be counted: a
-thousand replicas that keep apart are one entry of the cache (`Cache.keeping_apart`).
+thousand replicas that keep apart are one entry of the cache (`Cache.anti_affinity_terms`).
 """
 
 from collections.abc import Mapping
@@ -29,18 +29,18 @@ class AffinityTerm:
     namespaces: frozenset[str]
     namespace_selector: LabelSelector | None = None
 
-    def covers(self, namespace: str, labels: Mapping[str, str]) -> bool:
+    def covers_namespace(self, namespace: str, labels: Mapping[str, str]) -> bool:
         """Tell whether the term applies to `namespace`, given the namespace's `labels`."""
         if namespace in self.namespaces:
             return True
         return self.namespace_selector is not None and self.namespace_selector.matches(labels)
 
-    def selects(self, labels: Mapping[str, str]) -> bool:
+    def selects_pod(self, labels: Mapping[str, str]) -> bool:
         """Tell whether the term's `labelSelector` matches a pod's `labels`."""
         return self.selector is not None and self.selector.matches(labels)
 
 
-class Wish(NamedTuple):
+class WeightedAffinityTerm(NamedTuple):
     """A pod affinity term with its scoring weight, which is negative for anti-affinity.
 
     A `required` term is scored with `InterPodAffinity.hard_weight` instead of `weight`.
@@ -64,44 +64,44 @@ class PodTerms:
 
     near: tuple[AffinityTerm, ...] = ()
     apart: tuple[AffinityTerm, ...] = ()
-    wishes: tuple[Wish, ...] = ()
-    draws: tuple[Wish, ...] = ()
+    wishes: tuple[WeightedAffinityTerm, ...] = ()
+    draws: tuple[WeightedAffinityTerm, ...] = ()
 
 
 NO_TERMS = PodTerms()
 
 
-def terms_of(affinity: Affinity | None, namespace: str) -> PodTerms:
+def compile_pod_terms(affinity: Affinity | None, namespace: str) -> PodTerms:
     """Compile the inter-pod affinity and anti-affinity terms of a pod in `namespace`."""
     if affinity is None or (affinity.pod_affinity is None and affinity.pod_anti_affinity is None):
         return NO_TERMS
     near, apart, wishes = [], [], []
     if affinity.pod_affinity is not None:
-        near = [_compiled(term, namespace) for term in affinity.pod_affinity.required]
+        near = [_compile_term(term, namespace) for term in affinity.pod_affinity.required]
         wishes += [
-            Wish(_compiled(wish.pod_affinity_term, namespace), wish.weight)
+            WeightedAffinityTerm(_compile_term(wish.pod_affinity_term, namespace), wish.weight)
             for wish in affinity.pod_affinity.preferred
         ]
     if affinity.pod_anti_affinity is not None:
-        apart = [_compiled(term, namespace) for term in affinity.pod_anti_affinity.required]
+        apart = [_compile_term(term, namespace) for term in affinity.pod_anti_affinity.required]
         wishes += [
-            Wish(_compiled(wish.pod_affinity_term, namespace), -wish.weight)
+            WeightedAffinityTerm(_compile_term(wish.pod_affinity_term, namespace), -wish.weight)
             for wish in affinity.pod_anti_affinity.preferred
         ]
-    draws = (*wishes, *(Wish(term, 1, required=True) for term in near))
+    draws = (*wishes, *(WeightedAffinityTerm(term, 1, required=True) for term in near))
     return PodTerms(tuple(near), tuple(apart), tuple(wishes), draws)
 
 
-def _compiled(term: PodAffinityTerm, namespace: str) -> AffinityTerm:
+def _compile_term(term: PodAffinityTerm, namespace: str) -> AffinityTerm:
     """Compile one term; a term without namespaces applies to the pod's own namespace."""
     own = not term.namespaces and term.namespace_selector is None
     return AffinityTerm(
         term.topology_key,
-        _selector(term.label_selector),
+        _compile_selector(term.label_selector),
         frozenset((namespace,) if own else term.namespaces),
-        _selector(term.namespace_selector),
+        _compile_selector(term.namespace_selector),
     )
 
 
-def _selector(selector: LabelSelectorView | None) -> LabelSelector | None:
+def _compile_selector(selector: LabelSelectorView | None) -> LabelSelector | None:
     return None if selector is None else selector.compiled()

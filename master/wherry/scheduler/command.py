@@ -11,9 +11,14 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command, read_flags
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.scheduler.component import Scheduler, SchedulerConfig
-from wherry.scheduler.config.configuration import decode, flags_of, published, read_document
+from wherry.scheduler.config.configuration import (
+    decode_configuration,
+    leader_election_flags,
+    published_configuration,
+    read_document,
+)
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.system.text import read_text
@@ -23,7 +28,7 @@ _GIVEN: Final = "wherry.scheduler.config.configuration"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class SchedulerFlags:
     """The flags of `wherry scheduler`."""
 
     client: ClientFlags
@@ -44,9 +49,9 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
         found = read_document(read_text(path), repeats.append)
         if found is None:
             return read_flags(command, path)
-        document = decode(found)
+        document = decode_configuration(found)
         profiles = profiles_of(document)
-        flags = flags_of(document)
+        flags = leader_election_flags(document)
     except (ConfigError, ValueError) as error:
         raise click.BadParameter(f"{path}: {error}") from error
     click.get_current_context().meta[_GIVEN] = {
@@ -61,10 +66,10 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
 
 
 @process_command("scheduler", health_port=10259, read_config=read_config)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: SchedulerFlags) -> None:
     """Bind pods to nodes."""
     given: dict[str, Any] = dict(click.get_current_context().meta.get(_GIVEN, {}))
-    document = published(given.pop("document", None), flags.scheduler_name)
+    document = published_configuration(given.pop("document", None), flags.scheduler_name)
     problem = given.pop("problem", None)
     profiles: Sequence[Any] = given.get("profiles", [DEFAULT_PROFILE])
     if len(profiles) == 1:
@@ -76,13 +81,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         **asdict(flags.election),
     )
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         if problem:
             log.warning("%s", problem)
             runtime.health.add_problem("configuration", lambda: problem)
         api = flags.client.connect(runtime.rng)
         scheduler = Scheduler(config, api, clock=runtime.clock, rng=runtime.rng)
-        runtime.health.add_check("caches", scheduler.not_ready)
+        runtime.health.add_check("caches", scheduler.not_ready_reason)
         try:
             await scheduler.run()
         finally:

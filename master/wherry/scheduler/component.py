@@ -26,13 +26,13 @@ from wherry.client.election import LeaderElector
 from wherry.client.events import GATHER_S, EventRecorder
 from wherry.client.informer import HasMetadata, Informer
 from wherry.scheduler.binding.binder import DefaultBinder
-from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.config.configuration import PUBLISHED
 from wherry.scheduler.framework import BindPlugin, Profile
 from wherry.scheduler.loop import SchedulingLoop
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.queue import FIRST_BACKOFF_S, MAX_BACKOFF_S, SchedulingQueue
-from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
+from wherry.scheduler.views import MetadataOnlyObject, Node, Pod, PodDisruptionBudget
 
 LEASE_NAME: Final = "kube-scheduler"
 _CATCH_UP_S: Final = 0.2
@@ -97,15 +97,17 @@ class Scheduler:
         self._binder = binder or DefaultBinder(api)
         self._loop: SchedulingLoop | None = None
         self._informers: list[tuple[Informer[Any], Callable[[SchedulingLoop, Any, Any], None]]] = []
-        self._follow(NODE, Node, SchedulingLoop.node_changed)
-        self._follow(SERVICE, Service, SchedulingLoop.service_changed)
-        self._follow(NAMESPACE, Object, SchedulingLoop.namespace_changed)
-        for kind, cache in Claimable().caches.items():
-            self._follow(kind, cache.view, partial(SchedulingLoop.claimable_changed, kind=kind))
-        self._follow(POD_DISRUPTION_BUDGET, PodDisruptionBudget, SchedulingLoop.budget_changed)
-        self._pods = self._follow(POD, Pod, SchedulingLoop.pod_changed)
+        self._watch_kind(NODE, Node, SchedulingLoop.node_changed)
+        self._watch_kind(SERVICE, Service, SchedulingLoop.service_changed)
+        self._watch_kind(NAMESPACE, MetadataOnlyObject, SchedulingLoop.namespace_changed)
+        for kind, cache in ClaimCaches().caches.items():
+            self._watch_kind(
+                kind, cache.view, partial(SchedulingLoop.claim_object_changed, kind=kind)
+            )
+        self._watch_kind(POD_DISRUPTION_BUDGET, PodDisruptionBudget, SchedulingLoop.budget_changed)
+        self._pods = self._watch_kind(POD, Pod, SchedulingLoop.pod_changed)
 
-    def _follow(
+    def _watch_kind(
         self,
         kind: Kind,
         view: type[T],
@@ -113,16 +115,16 @@ class Scheduler:
     ) -> Informer[T]:
         """Watch a kind, and pass each change to the scheduling loop, if this process leads."""
 
-        def tell(old: T | None, new: T | None) -> None:
+        def forward_change(old: T | None, new: T | None) -> None:
             if self._loop is not None:
                 changed(self._loop, old, new)
 
         informer = Informer(self._api, kind, view, rng=self._rng)
-        informer.add_listener(tell)
+        informer.add_listener(forward_change)
         self._informers.append((informer, changed))
         return informer
 
-    def not_ready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return a message for the readiness check until all informers have synced, then None."""
         synced = all(informer.synced.is_set() for informer, _ in self._informers)
         return None if synced else "caches are not synced"
@@ -164,7 +166,7 @@ class Scheduler:
             )
             await elector.run(lead)
 
-    async def _catch_up(self) -> None:
+    async def _wait_for_claim_sync(self) -> None:
         """Wait until the ResourceClaim informer shows all allocations of the former leader.
 
         A resourceVersion conflict prevents binding a volume twice, but no such conflict prevents
@@ -175,7 +177,9 @@ class Scheduler:
         while True:
             with suppress(StatusError, UnavailableError):
                 if newest is None:
-                    claims = map(Decoder(Object), (await self._api.list(RESOURCE_CLAIM)).items)
+                    claims = map(
+                        Decoder(MetadataOnlyObject), (await self._api.list(RESOURCE_CLAIM)).items
+                    )
                     newest = max((int(c.metadata.resource_version) for c in claims), default=0)
                 if watch.revision >= newest:
                     return
@@ -187,7 +191,7 @@ class Scheduler:
         An earlier term's loop is not reused, since its assumed bindings may not have happened.
         """
         config = self._config
-        await self._catch_up()
+        await self._wait_for_claim_sync()
         self._loop = loop = SchedulingLoop(
             self._api,
             clock=self._clock,

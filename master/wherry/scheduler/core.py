@@ -11,21 +11,21 @@ from typing import Final
 
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.cache.node_set import (
+    LazyNodeList,
     NodeSet,
     Partition,
-    Selection,
-    added,
-    highest,
+    from_positions,
+    highest_scoring_nodes,
     partition,
+    position_range,
     positions,
-    select,
-    set_of,
-    span,
+    select_by_nodes,
+    weighted_sum,
 )
 from wherry.scheduler.equivalence import EquivalenceClass
 from wherry.scheduler.framework import (
-    Cluster,
     ClusterEvent,
+    ClusterView,
     NodeFilter,
     Profile,
     Rejection,
@@ -79,7 +79,7 @@ class Unschedulable:
 Decision = Bind | Unschedulable
 
 
-def feasible_enough(nodes: int, percentage: int = 0) -> int:
+def num_feasible_nodes_to_find(nodes: int, percentage: int = 0) -> int:
     """Return how many feasible nodes end the search in a cluster of `nodes` nodes.
 
     `percentage` is `percentageOfNodesToScore`. If it is 0, the share shrinks as the cluster grows.
@@ -92,7 +92,7 @@ def feasible_enough(nodes: int, percentage: int = 0) -> int:
 
 def schedule(
     pod: PodInfo,
-    cluster: Cluster,
+    cluster: ClusterView,
     profile: Profile,
     *,
     start: int = 0,
@@ -115,27 +115,33 @@ def schedule(
         also: Further filters that a node must pass, prepared without the nominated pods.
         alike: Cached results of equivalent pods; they change the speed, not the decision.
     """
-    filters = prepare(pod, cluster, profile.relative)
+    filters = run_pre_filters(pod, cluster, profile.cross_node_profile)
     if isinstance(filters, Rejection):
-        return _unschedulable(pod, cluster, profile, also)
+        return _diagnose_unschedulable(pod, cluster, profile, also)
     kept = cluster.node(nominated) if nominated else None
-    if kept is not None and not (rejection_on(kept, pod, cluster, profile) or _first(also, kept)):
+    if kept is not None and not (
+        rejection_on(kept, pod, cluster, profile) or _first_rejection(also, kept)
+    ):
         return Bind(nominated, 1)
     alike = alike or EquivalenceClass()
-    alike.follow(cluster)
-    feasible, examined = _search(pod, cluster, profile, [*filters, *also], start, alike)
+    alike.invalidate_changed_nodes(cluster)
+    feasible, examined = _find_feasible_nodes(
+        pod, cluster, profile, [*filters, *also], start, alike
+    )
     if not feasible:
-        return _unschedulable(pod, cluster, profile, also)
+        return _diagnose_unschedulable(pod, cluster, profile, also)
     best = feasible
     if feasible.bit_count() > 1:
-        best = highest(_compare(pod, feasible, cluster, profile.relative), alike.sums)
-    names = sorted(select(cluster.names, best))
+        best = highest_scoring_nodes(
+            _run_relative_scores(pod, feasible, cluster, profile.cross_node_profile), alike.sums
+        )
+    names = sorted(select_by_nodes(cluster.names, best))
     return Bind(names[pick % len(names)], examined)
 
 
-def _search(
+def _find_feasible_nodes(
     pod: PodInfo,
-    cluster: Cluster,
+    cluster: ClusterView,
     profile: Profile,
     filters: Sequence[NodeFilter],
     start: int,
@@ -143,18 +149,22 @@ def _search(
 ) -> tuple[NodeSet, int]:
     """Filter nodes from `start` until enough are feasible; return (feasible, examined count)."""
     nodes = cluster.nodes
-    missing, left = feasible_enough(len(nodes), profile.percentage), len(nodes)
+    missing, left = num_feasible_nodes_to_find(len(nodes), profile.percentage), len(nodes)
     feasible = fewest = 0
     while missing > 0 and left:
         begin = (start - left) % len(nodes)
         end = min(begin + min(max(missing, fewest), left), len(nodes))
         left -= end - begin
-        part = span(begin, end)
+        part = position_range(begin, end)
         if stale := part & ~alike.judged:
-            alike.renew(stale, _judge(pod, stale, cluster, profile.local))
+            alike.store_results(
+                stale, _run_local_plugins(pod, stale, cluster, profile.node_local_profile)
+            )
         part &= alike.fitting
         if filters:
-            part ^= set_of(n for n in positions(part) if _first(filters, nodes[n]))
+            part ^= from_positions(
+                n for n in positions(part) if _first_rejection(filters, nodes[n])
+            )
         found = part.bit_count()
         if found < end - begin:
             fewest = _FEWEST
@@ -163,31 +173,37 @@ def _search(
     return feasible, len(nodes) - left
 
 
-def _judge(pod: PodInfo, nodes: NodeSet, cluster: Cluster, local: Profile) -> Partition[int]:
+def _run_local_plugins(
+    pod: PodInfo, nodes: NodeSet, cluster: ClusterView, local: Profile
+) -> Partition[int]:
     """Run the node-local plugins; group the feasible `nodes` by weighted score sum."""
-    filters = prepare(pod, cluster, local)
+    filters = run_pre_filters(pod, cluster, local)
     if isinstance(filters, Rejection):
         return {}
     infos = cluster.nodes
-    fitting = [n for n in positions(nodes) if _first(filters, infos[n]) is None]
-    sums = _sums(pod, [infos[n] for n in fitting], cluster, local.scores)
+    fitting = [n for n in positions(nodes) if _first_rejection(filters, infos[n]) is None]
+    sums = _weighted_score_sums(pod, [infos[n] for n in fitting], cluster, local.scores)
     return partition(zip(fitting, sums or [0] * len(fitting), strict=True))
 
 
-def _compare(pod: PodInfo, nodes: NodeSet, cluster: Cluster, relative: Profile) -> Partition[int]:
+def _run_relative_scores(
+    pod: PodInfo, nodes: NodeSet, cluster: ClusterView, relative: Profile
+) -> Partition[int]:
     """Group `nodes` by the weighted sum of the plugins' scores that depend on other nodes."""
-    sums = _sums(pod, Selection(cluster.nodes, nodes), cluster, relative.plain_scores)
+    sums = _weighted_score_sums(
+        pod, LazyNodeList(cluster.nodes, nodes), cluster, relative.plain_score_plugins
+    )
     totals = partition(zip(positions(nodes), sums, strict=True)) if sums else {0: nodes}
-    for plugin, weight in relative.set_scores:
+    for plugin, weight in relative.set_score_plugins:
         if scores := plugin.score_sets(pod, nodes, cluster):
-            totals = added(totals, scores, weight)
+            totals = weighted_sum(totals, scores, weight)
     return totals
 
 
-def _sums(
+def _weighted_score_sums(
     pod: PodInfo,
     nodes: Iterable[NodeInfo],
-    cluster: Cluster,
+    cluster: ClusterView,
     plugins: Sequence[tuple[ScorePlugin, int]],
 ) -> list[int]:
     """Return each node's weighted score sum; an empty list if all `plugins` skip the pod."""
@@ -200,20 +216,22 @@ def _sums(
     return sums
 
 
-def _unschedulable(
-    pod: PodInfo, cluster: Cluster, profile: Profile, also: Sequence[NodeFilter]
+def _diagnose_unschedulable(
+    pod: PodInfo, cluster: ClusterView, profile: Profile, also: Sequence[NodeFilter]
 ) -> Unschedulable:
     """Filter every node, and return the decision with each node's first rejection."""
-    filters = prepare(pod, cluster, profile)
+    filters = run_pre_filters(pod, cluster, profile)
     if isinstance(filters, Rejection):
         every = dict.fromkeys((info.name for info in cluster.nodes), filters)
         return Unschedulable(every, everywhere=True)
     filters = [*filters, *also]
-    reasons = ((info.name, _first(filters, info)) for info in cluster.nodes)
+    reasons = ((info.name, _first_rejection(filters, info)) for info in cluster.nodes)
     return Unschedulable({name: reason for name, reason in reasons if reason is not None})
 
 
-def prepare(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[NodeFilter] | Rejection:
+def run_pre_filters(
+    pod: PodInfo, cluster: ClusterView, profile: Profile
+) -> list[NodeFilter] | Rejection:
     """Run PreFilter: return the node filters for `pod`, or a Rejection for all nodes."""
     filters = []
     for plugin in profile.filters:
@@ -226,27 +244,27 @@ def prepare(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[NodeFilter
 
 
 def rejection_on(
-    info: NodeInfo, pod: PodInfo, cluster: Cluster, profile: Profile
+    info: NodeInfo, pod: PodInfo, cluster: ClusterView, profile: Profile
 ) -> Rejection | None:
     """Return why one node cannot take the pod, None if it can."""
-    filters = prepare(pod, cluster, profile)
-    return filters if isinstance(filters, Rejection) else _first(filters, info)
+    filters = run_pre_filters(pod, cluster, profile)
+    return filters if isinstance(filters, Rejection) else _first_rejection(filters, info)
 
 
-def filter_without(pod: PodInfo, cluster: Cluster, profile: Profile) -> NodeFilter:
+def filter_for_preemption(pod: PodInfo, cluster: ClusterView, profile: Profile) -> NodeFilter:
     """Return a node filter for `pod` that stays correct while preemption moves other pods.
 
     Filters read a node's totals when they are called. Only plugins that look at pods on other nodes
     must rerun PreFilter, and if they skip `pod` with all pods present, they also do with fewer.
     """
     relations = [p for p in profile.filters if p.wakes & ClusterEvent.POD_GONE]
-    filters = prepare(pod, cluster, profile)
+    filters = run_pre_filters(pod, cluster, profile)
     if isinstance(filters, Rejection) or any(p.pre_filter(pod, cluster) for p in relations):
         return lambda info: rejection_on(info, pod, cluster, profile)
-    return lambda info: _first(filters, info)
+    return lambda info: _first_rejection(filters, info)
 
 
-def _first(filters: Sequence[NodeFilter], node: NodeInfo) -> Rejection | None:
+def _first_rejection(filters: Sequence[NodeFilter], node: NodeInfo) -> Rejection | None:
     for fits in filters:
         rejection = fits(node)
         if rejection is not None:

@@ -18,7 +18,7 @@ import msgspec
 
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.node_set import NodeSet, Partition
-from wherry.scheduler.framework import Cluster
+from wherry.scheduler.framework import ClusterView
 
 _MAX_CLASSES: Final = 100
 
@@ -39,7 +39,7 @@ class EquivalenceClass:
         self._revision = 0
         self._order = 0
 
-    def follow(self, cluster: Cluster) -> None:
+    def invalidate_changed_nodes(self, cluster: ClusterView) -> None:
         """Invalidate the cached results of the nodes that have changed since the last call."""
         if self._order != cluster.order:  # positions have changed
             self.judged, self._order = 0, cluster.order
@@ -47,7 +47,7 @@ class EquivalenceClass:
             self.judged &= ~cluster.changed_since(self._revision)
         self._revision = cluster.revision
 
-    def renew(self, nodes: NodeSet, sums: Partition[int]) -> None:
+    def store_results(self, nodes: NodeSet, sums: Partition[int]) -> None:
         """Store new results for `nodes`; a node without a sum does not fit the pods."""
         others = ~nodes
         self.judged |= nodes
@@ -64,9 +64,9 @@ class EquivalenceCache:
     def __init__(self) -> None:
         self._classes: dict[bytes, EquivalenceClass] = {}
 
-    def of(self, pod: PodInfo) -> EquivalenceClass:
+    def class_for_pod(self, pod: PodInfo) -> EquivalenceClass:
         """Return the equivalence class of `pod`; a new class may evict the least recently used."""
-        key = _demands(pod)
+        key = _equivalence_key(pod)
         found = self._classes.pop(key, None) or EquivalenceClass()
         self._classes[key] = found  # the latest is last
         if len(self._classes) > _MAX_CLASSES:
@@ -74,7 +74,7 @@ class EquivalenceCache:
         return found
 
 
-def _demands(pod: PodInfo) -> bytes:
+def _equivalence_key(pod: PodInfo) -> bytes:
     """Return a pod's equivalence key: JSON of the fields that node-local plugins read."""
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None

@@ -19,10 +19,10 @@ from functools import cached_property
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from wherry.api.objects import Node, Service
-from wherry.scheduler.affinity import AffinityTerm, Wish
-from wherry.scheduler.binding.reservation import Writes
-from wherry.scheduler.cache.assumed import Claimable
-from wherry.scheduler.cache.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.affinity import AffinityTerm, WeightedAffinityTerm
+from wherry.scheduler.binding.reservation import PreBindStep
+from wherry.scheduler.cache.assumed import ClaimCaches
+from wherry.scheduler.cache.node_info import NodeInfo, PodGroupKey, PodInfo
 from wherry.scheduler.cache.node_set import NodeSet, Partition
 
 MAX_NODE_SCORE: Final = 100
@@ -61,7 +61,7 @@ class Rejection:
     resolvable: bool = True
 
 
-class Cluster(Protocol):
+class ClusterView(Protocol):
     """The cluster as plugins see it; it does not change during a decision."""
 
     @property
@@ -115,31 +115,33 @@ class Cluster(Protocol):
         """Names of nodes with a taint PreferNoSchedule."""
         ...
 
-    def domains(self, key: str) -> Mapping[str, str]:
+    def topology_domains(self, key: str) -> Mapping[str, str]:
         """Return the value of a node label for each node that has it, by node name."""
         ...
 
-    def labelled(self, key: str) -> NodeSet:
+    def nodes_with_label(self, key: str) -> NodeSet:
         """Return the set of nodes that have the label `key`."""
         ...
 
-    def by_label(self, key: str) -> Partition[str]:
+    def nodes_by_label_value(self, key: str) -> Partition[str]:
         """Map each value of the node label `key` to the set of nodes with that value."""
         ...
 
-    def by_count(self, group: Group) -> Partition[int]:
+    def nodes_by_pod_count(self, group: PodGroupKey) -> Partition[int]:
         """Group all nodes by how many pods of `group` they run."""
         ...
 
-    def by_image_size(self, image: str) -> Partition[int]:
+    def nodes_by_image_size(self, image: str) -> Partition[int]:
         """Group all nodes by the size of `image` on them in bytes, 0 where it is missing."""
         ...
 
-    def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
+    def pod_counts_by_group(
+        self, namespace: str, controller_uid: str = ""
+    ) -> Mapping[PodGroupKey, Mapping[str, int]]:
         """Return pod counts by group and node name, for a namespace or `controller_uid`."""
         ...
 
-    def counts(self, group: Group, key: str) -> Mapping[str, int]:
+    def pod_counts_by_domain(self, group: PodGroupKey, key: str) -> Mapping[str, int]:
         """Return how many pods of a group are on nodes with each value of a node label."""
         ...
 
@@ -153,16 +155,16 @@ class Cluster(Protocol):
         ...
 
     @property
-    def keeping_apart(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
+    def anti_affinity_terms(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
         """The required anti-affinity terms of placed pods, with pod counts by node name."""
         ...
 
     @property
-    def drawing(self) -> Mapping[Wish, Mapping[str, int]]:
+    def scored_affinity_terms(self) -> Mapping[WeightedAffinityTerm, Mapping[str, int]]:
         """The scored (anti-)affinity terms of placed pods, with pod counts by node name."""
         ...
 
-    def services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
+    def matching_services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
         """Return the Services that select a pod with these labels."""
         ...
 
@@ -171,16 +173,16 @@ class Cluster(Protocol):
         ...
 
     @property
-    def claimable(self) -> Claimable:
+    def claimable(self) -> ClaimCaches:
         """The caches of PersistentVolumes and DRA devices, with their claims and classes."""
         ...
 
 
-def is_about(term: AffinityTerm, pod: PodInfo, cluster: Cluster) -> bool:
+def term_selects_pod(term: AffinityTerm, pod: PodInfo, cluster: ClusterView) -> bool:
     """Tell whether an affinity term selects the pod."""
     meta = pod.pod.metadata
     labels = cluster.namespace_labels(meta.namespace)
-    return term.selects(meta.labels) and term.covers(meta.namespace, labels)
+    return term.selects_pod(meta.labels) and term.covers_namespace(meta.namespace, labels)
 
 
 NodeFilter = Callable[[NodeInfo], Rejection | None]
@@ -204,7 +206,7 @@ class FilterPlugin(Protocol):
         """
         ...
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | Rejection | None:
         """Return the node filter for `pod`; None to skip, a Rejection to reject all nodes."""
         ...
 
@@ -223,7 +225,7 @@ class ScorePlugin(Protocol):
         ...
 
     def score(
-        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: ClusterView
     ) -> Sequence[int] | None:
         """Return 0..MAX_NODE_SCORE for each of `nodes`, higher is better; None skips the plugin."""
         ...
@@ -236,7 +238,9 @@ class SetScorePlugin(ScorePlugin, Protocol):
     Plugins that apply to most pods implement this faster form.
     """
 
-    def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
+    def score_sets(
+        self, pod: PodInfo, nodes: NodeSet, cluster: ClusterView
+    ) -> Partition[int] | None:
         """Group `nodes` by the scores that `score` would give them; None skips the plugin."""
         ...
 
@@ -244,11 +248,11 @@ class SetScorePlugin(ScorePlugin, Protocol):
 class ReservePlugin(Protocol):
     """Reserves resources for a pod from the decision until the binding."""
 
-    def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
+    def reserve(self, pod: PodInfo, node: Node, cluster: ClusterView) -> PreBindStep | None:
         """Assume the pod's volumes or devices on a node; return the writes that reserve them."""
         ...
 
-    def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
+    def unreserve(self, pod: PodInfo, cluster: ClusterView) -> PreBindStep | None:
         """Return the writes that release the reservations of a pod that now fits nowhere."""
         ...
 
@@ -297,7 +301,7 @@ class Profile:
     preemption: DefaultPreemption | None = PREEMPTION
 
     @cached_property
-    def local(self) -> "Profile":
+    def node_local_profile(self) -> "Profile":
         """A profile of only those plugins whose result for a node depends on that node alone."""
         return Profile(
             [plugin for plugin in self.filters if plugin.wakes == NOWHERE_ELSE],
@@ -305,7 +309,7 @@ class Profile:
         )
 
     @cached_property
-    def relative(self) -> "Profile":
+    def cross_node_profile(self) -> "Profile":
         """A profile of only those plugins whose result depends on other nodes or objects."""
         return Profile(
             [plugin for plugin in self.filters if plugin.wakes != NOWHERE_ELSE],
@@ -313,16 +317,16 @@ class Profile:
         )
 
     @cached_property
-    def set_scores(self) -> Sequence[tuple[SetScorePlugin, int]]:
+    def set_score_plugins(self) -> Sequence[tuple[SetScorePlugin, int]]:
         """The score plugins that implement `score_sets`, with their weights."""
         return [(p, weight) for p, weight in self.scores if isinstance(p, SetScorePlugin)]
 
     @cached_property
-    def plain_scores(self) -> Sequence[tuple[ScorePlugin, int]]:
+    def plain_score_plugins(self) -> Sequence[tuple[ScorePlugin, int]]:
         """The score plugins that do not implement `score_sets`, with their weights."""
         return [(p, weight) for p, weight in self.scores if not isinstance(p, SetScorePlugin)]
 
-    def wakes(self, plugins: frozenset[str]) -> ClusterEvent:
+    def requeue_events_for(self, plugins: frozenset[str]) -> ClusterEvent:
         """Return the cluster events that may help a pod rejected by the named `plugins`."""
         events = ClusterEvent(0)
         for plugin in self.filters:

@@ -10,18 +10,18 @@ from typing import Any
 
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, RESOURCE_CLAIM, Kind
 from wherry.api.objects.resource_claim import resource_claim_keys
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.core import rejection_on
-from wherry.scheduler.framework import Cluster, ClusterEvent, Profile, is_about
+from wherry.scheduler.framework import ClusterEvent, ClusterView, Profile, term_selects_pod
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
-from wherry.scheduler.queue import Queued
+from wherry.scheduler.queue import QueuedPod
 
 
-def takers(
+def offer_node_to_waiting_pods(
     waiting: Iterable[Sequence[PodInfo]],
     info: NodeInfo,
-    cache: Cache,
+    cache: SchedulerCache,
     profile_of: Callable[[PodInfo], Profile],
     nominated: Collection[str] = (),
 ) -> tuple[list[PodInfo], list[PodInfo], dict[str, ClusterEvent]]:
@@ -54,7 +54,7 @@ def takers(
                     other.priority < pod.priority for other in info.pods.values()
                 ):
                     evicting += [p for p in alike[index:] if p.uid not in nominated]
-                if events := profile.wakes(frozenset((rejection.plugin,))):
+                if events := profile.requeue_events_for(frozenset((rejection.plugin,))):
                     awaited |= {other.uid: events for other in alike[index:]}
                 break
     finally:
@@ -63,7 +63,9 @@ def takers(
     return taken, evicting, awaited
 
 
-def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:
+def pods_helped_by_claim_change(
+    waiting: Iterable[QueuedPod], kind: Kind, old: Any, new: Any
+) -> list[str]:
     """Return the uids of waiting pods that a change of a storage or DRA object may help."""
     event = ClusterEvent.DEVICE if kind.group == RESOURCE_CLAIM.group else ClusterEvent.STORAGE
     pods = [entry.info for entry in waiting if entry.wakes & event]
@@ -76,17 +78,17 @@ def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list
     return [pod.uid for pod in pods]
 
 
-def related(pod: PodInfo, other: PodInfo, cluster: Cluster, profile: Profile) -> bool:
+def are_pods_related(pod: PodInfo, other: PodInfo, cluster: ClusterView, profile: Profile) -> bool:
     """Tell whether a claim or a scheduling rule ties two pods, so that `other`'s change may help."""
     if not set(pod.claims).isdisjoint(other.claims):
         return True
     mine = (*pod.terms.near, *pod.terms.apart)
-    if any(is_about(term, other, cluster) for term in mine):
+    if any(term_selects_pod(term, other, cluster) for term in mine):
         return True
-    if any(is_about(term, pod, cluster) for term in other.terms.apart):
+    if any(term_selects_pod(term, pod, cluster) for term in other.terms.apart):
         return True
     return any(
-        plugin.counts_for(pod, other, cluster)
-        for plugin in profile.relative.filters
+        plugin.hard_constraint_selects(pod, other, cluster)
+        for plugin in profile.cross_node_profile.filters
         if isinstance(plugin, PodTopologySpread)
     )

@@ -24,18 +24,27 @@ from wherry.api.objects import Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.scheduler.binding.pre_binder import PreBinder
-from wherry.scheduler.binding.reporter import Pending, Reporter
+from wherry.scheduler.binding.reporter import PendingReason, SchedulingReporter
 from wherry.scheduler.binding.reservation import PreBindError
-from wherry.scheduler.cache.cache import Cache
-from wherry.scheduler.cache.node_info import PodInfo, counts_else
+from wherry.scheduler.cache.cache import SchedulerCache
+from wherry.scheduler.cache.node_info import PodInfo, update_affects_cache
 from wherry.scheduler.cache.nomination import Nominations
-from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedule
+from wherry.scheduler.core import Bind, Decision, Unschedulable, run_pre_filters, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
-from wherry.scheduler.hints import claimants, related, takers
-from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
-from wherry.scheduler.queue import Place, Queued, SchedulingQueue
-from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
+from wherry.scheduler.hints import (
+    are_pods_related,
+    offer_node_to_waiting_pods,
+    pods_helped_by_claim_change,
+)
+from wherry.scheduler.preemption import (
+    Preemption,
+    PreemptionFailure,
+    are_victims_terminating,
+    preempt,
+)
+from wherry.scheduler.queue import QueuedPod, SchedulingQueue, SubQueue
+from wherry.scheduler.views import MetadataOnlyObject, Node, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)
 MAX_CALLS: Final = 128
@@ -79,11 +88,11 @@ class SchedulingLoop:
         self._profiles = profiles
         self._binder = binder
         self._find = find
-        self.cache = Cache()
+        self.cache = SchedulerCache()
         self.queue = queue
         self._known = {name: EquivalenceCache() for name in profiles}
         self._nominations = Nominations()
-        self._reporter = Reporter(api, clock, events, self._nominations)
+        self._reporter = SchedulingReporter(api, clock, events, self._nominations)
         self._pre_binder = PreBinder(api, clock, self.cache.claimable)
         self._changed_nodes: set[str] = set()
         self._budgets: dict[str, PodDisruptionBudget] = {}
@@ -96,17 +105,17 @@ class SchedulingLoop:
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         """Apply a Pod's watch event to the scheduling queue, the cache and the nominations."""
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
-            self._gone(old)
+            self._on_pod_removed(old)
             old = None
         if new is None:
             return
         meta, node = new.metadata, new.spec.node_name
         if new.finished or (meta.deleting and not node) or not (node or self._is_ours(new)):
-            self._gone(new)
+            self._on_pod_removed(new)
         elif node:
-            self._placed(old, new)
+            self._on_pod_bound(old, new)
         elif not self.cache.node_of(meta.uid):  # else its binding is under way
-            info = PodInfo.of(new)
+            info = PodInfo.from_pod(new)
             kept = new.status.nominated_node_name
             if kept != (old.status.nominated_node_name if old is not None else ""):
                 self._nominate(info, kept)
@@ -116,25 +125,29 @@ class SchedulingLoop:
     def _is_ours(self, pod: Pod) -> bool:
         return pod.spec.scheduler_name in self._profiles
 
-    def _profile(self, info: PodInfo) -> Profile:
+    def _profile_for(self, info: PodInfo) -> Profile:
         return self._profiles[info.pod.spec.scheduler_name]
 
-    def _placed(self, old: Pod | None, new: Pod) -> None:
+    def _on_pod_bound(self, old: Pod | None, new: Pod) -> None:
         """Add a bound pod to the cache, and wake the waiting pods that it concerns."""
         uid, node = new.metadata.uid, new.spec.node_name
         self.queue.remove(uid)
         self._end_nomination(uid)
         known = self.cache.pod(uid) if self.cache.node_of(uid) == node else None
         resizing = known is not None and known.resizing  # then its status counts too
-        if old is not None and old.spec.node_name and not (resizing or counts_else(old, new)):
+        if (
+            old is not None
+            and old.spec.node_name
+            and not (resizing or update_affects_cache(old, new))
+        ):
             return
         if old is not None and old.metadata.labels != new.metadata.labels:
-            self._happened(ClusterEvent.POD_GONE, PodInfo.of(old))
-        if known is None or resizing or counts_else(known.pod, new):
-            self.cache.set_pod(PodInfo.of(new), node)
+            self._wake_on_event(ClusterEvent.POD_GONE, PodInfo.from_pod(old))
+        if known is None or resizing or update_affects_cache(known.pod, new):
+            self.cache.set_pod(PodInfo.from_pod(new), node)
         if old is not None and old.spec.node_name:  # it may have shrunk, or begun to end
             self._changed_nodes.add(node)
-        self._happened(ClusterEvent.POD_ADDED, self.cache.pod(uid))
+        self._wake_on_event(ClusterEvent.POD_ADDED, self.cache.pod(uid))
 
     def _nominate(self, info: PodInfo, node: str, victims: Iterable[str] = ()) -> None:
         if node:
@@ -149,14 +162,14 @@ class SchedulingLoop:
             self._changed_nodes.add(node)
             self._wake.set()
 
-    def _gone(self, pod: Pod) -> None:
+    def _on_pod_removed(self, pod: Pod) -> None:
         uid, node = pod.metadata.uid, self.cache.node_of(pod.metadata.uid)
         entry = self.queue.remove(uid)
         self._end_nomination(uid)
         self._pre_binder.abandon(uid, "pod does not exist any more")
         if node:
             self._changed_nodes.add(node)
-            self._happened(ClusterEvent.POD_GONE, self.cache.remove_pod(uid))
+            self._wake_on_event(ClusterEvent.POD_GONE, self.cache.remove_pod(uid))
         elif entry is not None and entry.offered:  # others can have the room
             self._changed_nodes.add(entry.offered)
             self._wake.set()
@@ -167,13 +180,13 @@ class SchedulingLoop:
             event = self.cache.set_node(new)
             if event:
                 self._changed_nodes.add(new.metadata.name)
-                self._happened(event)
+                self._wake_on_event(event)
         elif old is not None:
             for uid in self._pre_binder.writers:
                 if self.cache.node_of(uid) == old.metadata.name:
                     self._pre_binder.abandon(uid, f'node "{old.metadata.name}" not found')
             self.cache.remove_node(old.metadata.name)
-            self._happened(ClusterEvent.NODE_GONE)
+            self._wake_on_event(ClusterEvent.NODE_GONE)
 
     def service_changed(self, old: Service | None, new: Service | None) -> None:
         """Apply a Service's watch event to the cache."""
@@ -182,21 +195,27 @@ class SchedulingLoop:
         elif old is not None:
             self.cache.remove_service(old)
 
-    def namespace_changed(self, old: Object | None, new: Object | None) -> None:
+    def namespace_changed(
+        self, old: MetadataOnlyObject | None, new: MetadataOnlyObject | None
+    ) -> None:
         """Cache a Namespace's labels, and wake waiting pods if the labels have changed."""
         if new is not None:
             self.cache.set_namespace(new.metadata.name, new.metadata.labels)
             if old is not None and old.metadata.labels != new.metadata.labels:
-                self._happened(ClusterEvent.POD_ADDED)  # to those that a namespaceSelector finds
+                self._wake_on_event(
+                    ClusterEvent.POD_ADDED
+                )  # to those that a namespaceSelector finds
         elif old is not None:
             self.cache.set_namespace(old.metadata.name, None)
 
-    def claimable_changed(self, old: Any, new: Any, *, kind: Kind) -> None:
+    def claim_object_changed(self, old: Any, new: Any, *, kind: Kind) -> None:
         """Handle a change of a volume, a device, or one of their claims or classes."""
         key = (new or old).metadata.key
         self.cache.claimable.caches[kind].set(key, new)
-        self._pre_binder.changed(kind, key)
-        self.queue.wake(claimants(self.queue.listening, kind, old, new))
+        self._pre_binder.notify_changed(kind, key)
+        self.queue.wake(
+            pods_helped_by_claim_change(self.queue.pods_awaiting_events, kind, old, new)
+        )
         self._wake.set()
 
     def budget_changed(
@@ -208,29 +227,36 @@ class SchedulingLoop:
         elif old is not None:
             self._budgets.pop(old.metadata.key, None)
 
-    def _happened(self, event: ClusterEvent, pod: PodInfo | None = None) -> None:
+    def _wake_on_event(self, event: ClusterEvent, pod: PodInfo | None = None) -> None:
         """Wake the pods that wait for `event`; if `pod` is given, only those related to it."""
         self.queue.wake(
             entry.info.uid
-            for entry in self.queue.listening
+            for entry in self.queue.pods_awaiting_events
             if entry.wakes & event
-            and (pod is None or related(entry.info, pod, self.cache, self._profile(entry.info)))
+            and (
+                pod is None
+                or are_pods_related(entry.info, pod, self.cache, self._profile_for(entry.info))
+            )
         )
         self._wake.set()
 
-    def _offer_room(self) -> None:
+    def _wake_pods_for_changed_nodes(self) -> None:
         """Wake the waiting pods that fit a node which has changed since the last decision."""
         while self._changed_nodes:
             name = self._changed_nodes.pop()
-            info, waiting = self.cache.node(name), self.queue.parked_alike
+            info, waiting = self.cache.node(name), self.queue.unschedulable_groups
             if info is not None and waiting:
                 kept = self._nominations.uids
-                pods, evicting, awaited = takers(waiting, info, self.cache, self._profile, kept)
-                self.queue.listen(awaited)
+                pods, evicting, awaited = offer_node_to_waiting_pods(
+                    waiting, info, self.cache, self._profile_for, kept
+                )
+                self.queue.add_wake_events(awaited)
                 self.queue.wake((pod.uid for pod in pods), offered=name)
                 self.queue.wake(pod.uid for pod in evicting)
-                for pod in self._nominations.on(name):
-                    if not victims_still_end(pod, info, self._nominations.victims_of(pod.uid)):
+                for pod in self._nominations.pods_on_node(name):
+                    if not are_victims_terminating(
+                        pod, info, self._nominations.victims_of(pod.uid)
+                    ):
                         self.queue.wake((pod.uid,))
 
     # -- the loop -----------------------------------------------------------------
@@ -241,21 +267,21 @@ class SchedulingLoop:
         async with asyncio.TaskGroup() as group:
             while True:
                 await self._slots.acquire()
-                entry = await self._next()
-                decision = self._decide(entry)
-                group.create_task(self._perform(entry, decision), name=entry.info.key)
+                entry = await self._next_queued_pod()
+                decision = self._schedule_one(entry)
+                group.create_task(self._apply_outcome(entry, decision), name=entry.info.key)
                 turn += 1
                 if turn % _TURN == 0:
                     await asyncio.sleep(0)
 
-    async def _next(self) -> Queued:
+    async def _next_queued_pod(self) -> QueuedPod:
         while True:
             now_s = self._clock.monotonic()
-            self._offer_room()
+            self._wake_pods_for_changed_nodes()
             entry = self.queue.pop(now_s)
             if entry is not None:
                 return entry
-            for place in Place:
+            for place in SubQueue:
                 _PENDING.labels(place.value).set(self.queue.count(place))
             due_s = self.queue.next_due()
             self._wake.clear()
@@ -265,7 +291,7 @@ class SchedulingLoop:
             except TimeoutError:
                 continue
 
-    def _decide(self, entry: Queued) -> "Outcome":
+    def _schedule_one(self, entry: QueuedPod) -> "Outcome":
         """Schedule one pod, and update the cache and the queue without yielding.
 
         Return Bind or Pending. Return None and requeue the pod if a plugin raised an exception, or
@@ -275,9 +301,9 @@ class SchedulingLoop:
             self.queue.retry(entry)
             return None
         try:
-            decision = self._schedule(entry.info)
+            decision = self._choose_node(entry.info)
             no = decision if isinstance(decision, Unschedulable) and decision.rejections else None
-            room = self._make_room(entry.info, no) if no is not None else ""
+            room = self._try_preemption(entry.info, no) if no is not None else ""
             if entry.info.claims or entry.info.pod.spec.resource_claims:
                 self._reserve(entry.info, decision)
         except Exception:  # a bug in a plugin must not stop all other pods
@@ -295,20 +321,22 @@ class SchedulingLoop:
                 entry.offered = ""
                 return decision
             case Unschedulable():
-                if entry.offered and not self._nominations.on(entry.offered):
+                if entry.offered and not self._nominations.pods_on_node(entry.offered):
                     self._changed_nodes.add(entry.offered)  # what is left may do for others
-                self.queue.park(entry, self._profile(entry.info).wakes(decision.plugins))
-                return Pending(decision.message, room)
+                self.queue.add_unschedulable(
+                    entry, self._profile_for(entry.info).requeue_events_for(decision.plugins)
+                )
+                return PendingReason(decision.message, room)
 
-    def _schedule(self, info: PodInfo) -> Decision:
+    def _choose_node(self, info: PodInfo) -> Decision:
         """Choose a node that fits the pod both with and without the nominated pods in place.
 
         Only nominated pods of equal or higher priority count.
         """
-        profile = self._profile(info)
-        ahead = self._nominations.ahead_of(info)
-        without = prepare(info, self.cache, profile.relative) if ahead else ()
-        with self.cache.supposing(ahead):
+        profile = self._profile_for(info)
+        ahead = self._nominations.equal_or_higher_priority(info)
+        without = run_pre_filters(info, self.cache, profile.cross_node_profile) if ahead else ()
+        with self.cache.with_assumed_pods(ahead):
             return schedule(
                 info,
                 self.cache,
@@ -317,12 +345,12 @@ class SchedulingLoop:
                 pick=self._rng.getrandbits(31),
                 nominated=self._nominations.node_of(info.uid),
                 also=() if isinstance(without, Rejection) else without,
-                alike=self._known[profile.name].of(info),
+                alike=self._known[profile.name].class_for_pod(info),
             )
 
-    def _make_room(self, info: PodInfo, no: Unschedulable) -> Preemption | str:
+    def _try_preemption(self, info: PodInfo, no: Unschedulable) -> Preemption | str:
         """Choose victims and nominate the pod to their node; or return why preemption cannot help."""
-        profile = self._profile(info)
+        profile = self._profile_for(info)
         if profile.preemption is None:
             return ""
         if info.pod.spec.preemption_policy == "Never":
@@ -330,15 +358,15 @@ class SchedulingLoop:
         kept = self._nominations.node_of(info.uid)
         helps = kept not in no.rejections or no.rejections[kept].resolvable
         victims = self._nominations.victims_of(info.uid)
-        if kept and helps and victims_still_end(info, self.cache.node(kept), victims):
+        if kept and helps and are_victims_terminating(info, self.cache.node(kept), victims):
             return "not eligible due to a terminating pod on the nominated node."
         _PREEMPTIONS.inc()
-        with self.cache.supposing(self._nominations.ahead_of(info)):
+        with self.cache.with_assumed_pods(self._nominations.equal_or_higher_priority(info)):
             answer = preempt(info, self.cache, profile, no.rejections, self._budgets.values())
-        if isinstance(answer, Hopeless):
+        if isinstance(answer, PreemptionFailure):
             self._end_nomination(info.uid)
             return answer.message
-        for other in self._nominations.behind(info, answer.node):
+        for other in self._nominations.lower_priority_on_node(info, answer.node):
             self._nominations.remove(other.uid)
             self.queue.wake((other.uid,))
         self._nominate(info, answer.node, (victim.uid for victim in answer.victims))
@@ -346,34 +374,34 @@ class SchedulingLoop:
 
     def _reserve(self, info: PodInfo, decision: Decision) -> None:
         """Run Reserve for the pod's volumes and devices, or Unreserve if it got no node."""
-        plugins = self._profile(info).reserves
+        plugins = self._profile_for(info).reserves
         chosen = self.cache.node(decision.node) if isinstance(decision, Bind) else None
         if chosen is not None and chosen.node is not None:
             work = [plugin.reserve(info, chosen.node, self.cache) for plugin in plugins]
         else:
             work = [plugin.unreserve(info, self.cache) for plugin in plugins]
-        self._pre_binder.begin(info.uid, [each for each in work if each is not None])
+        self._pre_binder.register_writes(info.uid, [each for each in work if each is not None])
 
     # -- effects ------------------------------------------------------------------
 
-    async def _perform(self, entry: Queued, outcome: "Outcome") -> None:
+    async def _apply_outcome(self, entry: QueuedPod, outcome: "Outcome") -> None:
         if outcome is not None and entry.info.uid in self._pre_binder.writers:
             self._slots.release()  # provisioning may take minutes, and must not stop other pods
             try:
                 await self._pre_binder.run(entry.info.uid)
             except PreBindError as error:
                 if isinstance(outcome, Bind):
-                    self._unbind(entry, outcome.node, error)
+                    self._handle_bind_failure(entry, outcome.node, error)
                     outcome = None
-                self._happened(ClusterEvent.STORAGE | ClusterEvent.DEVICE)
+                self._wake_on_event(ClusterEvent.STORAGE | ClusterEvent.DEVICE)
             await self._slots.acquire()
         try:
             match outcome:
                 case Bind(node=node):
                     await self._bind(entry, node)
-                case Pending() as pending:
+                case PendingReason() as pending:
                     _ATTEMPTS.labels("unschedulable").inc()
-                    if not await self._reporter.tell(entry.info, pending):
+                    if not await self._reporter.report_unschedulable(entry.info, pending):
                         self.queue.wake((entry.info.uid,))
                         self._wake.set()
                 case None:
@@ -381,19 +409,19 @@ class SchedulingLoop:
         finally:
             self._slots.release()
 
-    async def _bind(self, entry: Queued, node: str) -> None:
+    async def _bind(self, entry: QueuedPod, node: str) -> None:
         info = entry.info
         try:
             await self._binder.bind(info, node)
         except (StatusError, UnavailableError) as error:
             _ATTEMPTS.labels("error").inc()
-            self._unbind(entry, node, error)
+            self._handle_bind_failure(entry, node, error)
             return
         _ATTEMPTS.labels("scheduled").inc()
         message = f"Successfully assigned {info.key} to {node}"
-        self._reporter.event(info, "Normal", "Scheduled", message)
+        self._reporter.record_event(info, "Normal", "Scheduled", message)
 
-    def _unbind(self, entry: Queued, node: str, error: WherryError) -> None:
+    def _handle_bind_failure(self, entry: QueuedPod, node: str, error: WherryError) -> None:
         """After a failed binding, forget the assumed pod and requeue it if it is still pending.
 
         Do nothing if the informer shows the pod as bound after all.
@@ -405,16 +433,16 @@ class SchedulingLoop:
         if current is not None and same and current.spec.node_name:
             return
         self._changed_nodes.add(node)
-        self._happened(ClusterEvent.POD_GONE, self.cache.remove_pod(info.uid))
+        self._wake_on_event(ClusterEvent.POD_GONE, self.cache.remove_pod(info.uid))
         if current is None or not same or current.metadata.deleting or current.finished:
             return
-        entry.info = PodInfo.of(current)
+        entry.info = PodInfo.from_pod(current)
         self.queue.retry(entry)
         if isinstance(error, PreBindError):
-            self._reporter.event(info, "Warning", "FailedScheduling", str(error))
+            self._reporter.record_event(info, "Warning", "FailedScheduling", str(error))
         elif isinstance(error, StatusError) and not isinstance(error, NotFoundError):
             message = f"binding rejected: {error}"
-            self._reporter.event(info, "Warning", "FailedScheduling", message)
+            self._reporter.record_event(info, "Warning", "FailedScheduling", message)
 
 
-Outcome = Bind | Pending | None
+Outcome = Bind | PendingReason | None

@@ -7,7 +7,7 @@ pod still fits. The pods that cannot be put back are the victims:
     node of 4 cpu    a: priority 5, 2 cpu    b: priority 1, 1 cpu    c: priority 1, 1 cpu
     new pod          priority 9, 2 cpu       a comes back; b and c are victims
 
-The node whose victims matter least wins (`_cost`).
+The node whose victims matter least wins (`_candidate_sort_key`).
 Source: kubernetes `pkg/scheduler/framework/preemption`.
 """
 
@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.core import filter_without
+from wherry.scheduler.core import filter_for_preemption
 from wherry.scheduler.framework import PREEMPTION, NodeFilter, Profile, Rejection
 from wherry.scheduler.views import PodDisruptionBudget
 
@@ -38,7 +38,7 @@ class Preemption:
 
 
 @dataclass(frozen=True, slots=True)
-class Hopeless:
+class PreemptionFailure:
     """The result that preemption helps on no node; `reasons` says why, by node name."""
 
     reasons: Mapping[str, Sequence[str]]
@@ -53,11 +53,11 @@ class Hopeless:
 
 def preempt(
     pod: PodInfo,
-    cache: Cache,
+    cache: SchedulerCache,
     profile: Profile,
     rejections: Mapping[str, Rejection],
     budgets: Iterable[PodDisruptionBudget],
-) -> Preemption | Hopeless:
+) -> Preemption | PreemptionFailure:
     """Choose a node and victims for a pod that fits nowhere.
 
     Args:
@@ -72,13 +72,13 @@ def preempt(
     found: list[Preemption] = []
     reasons: dict[str, Sequence[str]] = {}
     known = tuple(budgets)
-    rejects = filter_without(pod, cache, profile)
+    rejects = filter_for_preemption(pod, cache, profile)
     for name, rejection in rejections.items():
         info = cache.node(name)
         if info is None or not rejection.resolvable:
             reasons[name] = ("Preemption is not helpful for scheduling",)
             continue
-        candidate = _on_node(pod, info, cache, rejects, known)
+        candidate = _select_victims_on_node(pod, info, cache, rejects, known)
         if isinstance(candidate, Preemption):
             found.append(candidate)
             if len(found) >= enough and any(not c.violations for c in found):
@@ -86,11 +86,13 @@ def preempt(
         else:
             reasons[name] = candidate
     if not found:
-        return Hopeless(reasons)
-    return min(sorted(found, key=_age, reverse=True), key=_cost)  # the first of equals is youngest
+        return PreemptionFailure(reasons)
+    return min(
+        sorted(found, key=_earliest_victim_start, reverse=True), key=_candidate_sort_key
+    )  # the first of equals is youngest
 
 
-def victims_still_end(pod: PodInfo, info: NodeInfo | None, victims: Iterable[str]) -> bool:
+def are_victims_terminating(pod: PodInfo, info: NodeInfo | None, victims: Iterable[str]) -> bool:
     """Tell whether pods preempted for `pod` are still terminating on its nominated node.
 
     Args:
@@ -111,15 +113,17 @@ def victims_still_end(pod: PodInfo, info: NodeInfo | None, victims: Iterable[str
     )
 
 
-def _on_node(
+def _select_victims_on_node(
     pod: PodInfo,
     info: NodeInfo,
-    cache: Cache,
+    cache: SchedulerCache,
     rejects: NodeFilter,
     budgets: Sequence[PodDisruptionBudget],
 ) -> Preemption | Sequence[str]:
     """Return the fewest victims on one node, or why none would help."""
-    lower = sorted((p for p in info.pods.values() if p.priority < pod.priority), key=_importance)
+    lower = sorted(
+        (p for p in info.pods.values() if p.priority < pod.priority), key=_importance_key
+    )
     if not lower:
         return ("No preemption victims found for incoming pod",)
     for other in lower:
@@ -129,7 +133,7 @@ def _on_node(
         rejection = rejects(info)
         if rejection is not None:
             return rejection.reasons
-        protected, free = _by_budget(lower, budgets)
+        protected, free = _split_by_pdb_violation(lower, budgets)
         for other in (*protected, *free):
             cache.set_pod(other, info.name)
             if rejects(info) is not None:
@@ -139,10 +143,10 @@ def _on_node(
         for other in lower:
             cache.set_pod(other, info.name)
     broken = {p.uid for p in protected} & {v.uid for v in victims}
-    return Preemption(info.name, tuple(sorted(victims, key=_importance)), len(broken))
+    return Preemption(info.name, tuple(sorted(victims, key=_importance_key)), len(broken))
 
 
-def _by_budget(
+def _split_by_pdb_violation(
     pods: Sequence[PodInfo], budgets: Sequence[PodDisruptionBudget]
 ) -> tuple[list[PodInfo], list[PodInfo]]:
     """Split `pods` into those whose eviction violates a PodDisruptionBudget, and the rest.
@@ -172,16 +176,16 @@ def _by_budget(
     return protected, free
 
 
-def _importance(pod: PodInfo) -> tuple[int, str]:
+def _importance_key(pod: PodInfo) -> tuple[int, str]:
     """Return a sort key that puts higher priority first, then the earlier `startTime`."""
-    return -pod.priority, _started(pod)
+    return -pod.priority, _start_time(pod)
 
 
-def _started(pod: PodInfo) -> str:
+def _start_time(pod: PodInfo) -> str:
     return pod.pod.status.start_time or "~"  # after every date
 
 
-def _cost(candidate: Preemption) -> tuple[int, int, int, int]:
+def _candidate_sort_key(candidate: Preemption) -> tuple[int, int, int, int]:
     """Return a preemption's sort key; the lowest wins.
 
     The key is (budget violations, highest victim priority, sum of priorities, victim count).
@@ -191,7 +195,7 @@ def _cost(candidate: Preemption) -> tuple[int, int, int, int]:
     return candidate.violations, max(priorities), total, len(priorities)
 
 
-def _age(candidate: Preemption) -> str:
+def _earliest_victim_start(candidate: Preemption) -> str:
     """Return the earliest `startTime` among the victims of the highest priority."""
     highest = candidate.victims[0].priority
-    return min(_started(v) for v in candidate.victims if v.priority == highest)
+    return min(_start_time(v) for v in candidate.victims if v.priority == highest)

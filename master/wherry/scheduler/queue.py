@@ -22,7 +22,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.scheduler.cache.node_info import Group, PodInfo
+from wherry.scheduler.cache.node_info import PodGroupKey, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, ClusterEvent
 
 FIRST_BACKOFF_S: Final = 1.0
@@ -30,7 +30,7 @@ MAX_BACKOFF_S: Final = 10.0
 LONGEST_PARKED_S: Final = 300.0
 
 
-class Place(Enum):
+class SubQueue(Enum):
     """Where a queued pod waits."""
 
     ACTIVE = "active"
@@ -39,11 +39,11 @@ class Place(Enum):
     GATED = "gated"
 
 
-Likeness = tuple[Group, bytes]
+Likeness = tuple[PodGroupKey, bytes]
 
 
 @dataclass(slots=True)
-class Queued:
+class QueuedPod:
     """A pending pod, with its attempts and its place in the queue.
 
     Attributes:
@@ -61,13 +61,13 @@ class Queued:
     serial: int
     attempts: int = 0
     tried_s: float = 0.0
-    place: Place = Place.ACTIVE
+    place: SubQueue = SubQueue.ACTIVE
     wakes: ClusterEvent = NOWHERE_ELSE
     offered: str = ""
     likeness: Likeness | None = None
 
 
-def _asked(info: PodInfo) -> tuple[object, ...]:
+def _scheduling_inputs(info: PodInfo) -> tuple[object, ...]:
     """Return a pod's spec and claims, which decide where the pod fits.
 
     Claims are included because those made from templates differ between pods of equal specs.
@@ -88,18 +88,18 @@ class SchedulingQueue:
     ) -> None:
         self._first_backoff_s = first_backoff_s
         self._most_backoff_s = most_backoff_s
-        self._entries: dict[str, Queued] = {}
+        self._entries: dict[str, QueuedPod] = {}
         self._active: list[tuple[int, int, str]] = []
         self._backoff: list[tuple[float, int, str]] = []
-        self._parked: dict[str, Queued] = {}
-        self._listening: dict[str, Queued] = {}
-        self._alike: dict[Likeness, dict[str, Queued]] = {}
+        self._parked: dict[str, QueuedPod] = {}
+        self._listening: dict[str, QueuedPod] = {}
+        self._alike: dict[Likeness, dict[str, QueuedPod]] = {}
         self._serial = 0
 
     def __len__(self) -> int:
         return len(self._entries)
 
-    def count(self, place: Place) -> int:
+    def count(self, place: SubQueue) -> int:
         """Return how many pods wait in this part of the queue."""
         return sum(entry.place is place for entry in self._entries.values())
 
@@ -108,56 +108,59 @@ class SchedulingQueue:
         entry = self._entries.get(info.uid)
         if entry is None:
             self._serial += 1
-            entry = Queued(info, self._serial)
+            entry = QueuedPod(info, self._serial)
             self._entries[info.uid] = entry
-            entry.place = Place.GATED
-        changed = _asked(entry.info) != _asked(info) or entry.info.group != info.group
+            entry.place = SubQueue.GATED
+        changed = (
+            _scheduling_inputs(entry.info) != _scheduling_inputs(info)
+            or entry.info.group != info.group
+        )
         entry.info = info
-        if entry.place is Place.GATED:
+        if entry.place is SubQueue.GATED:
             if not info.pod.spec.scheduling_gates:
                 self._activate(entry)
-        elif changed and entry.place is Place.UNSCHEDULABLE:  # it may ask for less than before
+        elif changed and entry.place is SubQueue.UNSCHEDULABLE:  # it may ask for less than before
             self._back_off(entry)
 
-    def remove(self, uid: str) -> Queued | None:
+    def remove(self, uid: str) -> QueuedPod | None:
         """Remove a pod that is deleted or bound, and return its entry."""
         entry = self._entries.pop(uid, None)
         if entry is not None:
-            self._unpark(entry)
+            self._remove_from_unschedulable(entry)
         return entry
 
-    def pop(self, now_s: float) -> Queued | None:
+    def pop(self, now_s: float) -> QueuedPod | None:
         """Take the next active pod and count an attempt for it; None if no pod is active."""
-        self._move_due(now_s)
+        self._move_due_pods(now_s)
         while self._active:
             _, serial, uid = heapq.heappop(self._active)
             entry = self._entries.get(uid)
-            if entry is not None and entry.serial == serial and entry.place is Place.ACTIVE:
+            if entry is not None and entry.serial == serial and entry.place is SubQueue.ACTIVE:
                 del self._entries[uid]
                 entry.attempts += 1
                 entry.tried_s = now_s
                 return entry
         return None
 
-    def park(self, entry: Queued, wakes: ClusterEvent = NOWHERE_ELSE) -> None:
+    def add_unschedulable(self, entry: QueuedPod, wakes: ClusterEvent = NOWHERE_ELSE) -> None:
         """Mark a popped pod unschedulable; `wakes` are events that may help it on any node."""
         uid = entry.info.uid
         entry.wakes = wakes
         entry.offered = ""
-        entry.place = Place.UNSCHEDULABLE
-        entry.likeness = (entry.info.group, msgspec.json.encode(_asked(entry.info)))
+        entry.place = SubQueue.UNSCHEDULABLE
+        entry.likeness = (entry.info.group, msgspec.json.encode(_scheduling_inputs(entry.info)))
         self._entries[uid] = self._parked[uid] = entry
         if wakes:
             self._listening[uid] = entry
         self._alike.setdefault(entry.likeness, {})[uid] = entry
 
-    def listen(self, events: Mapping[str, ClusterEvent]) -> None:
+    def add_wake_events(self, events: Mapping[str, ClusterEvent]) -> None:
         """Add `events`, by pod uid, to the cluster events that wake unschedulable pods."""
         for uid, more in events.items():
             entry = self._listening[uid] = self._parked[uid]
             entry.wakes |= more
 
-    def _unpark(self, entry: Queued) -> None:
+    def _remove_from_unschedulable(self, entry: QueuedPod) -> None:
         uid = entry.info.uid
         self._listening.pop(uid, None)
         if self._parked.pop(uid, None) is not None and entry.likeness is not None:
@@ -166,23 +169,23 @@ class SchedulingQueue:
             if not alike:
                 del self._alike[entry.likeness]
 
-    def retry(self, entry: Queued) -> None:
+    def retry(self, entry: QueuedPod) -> None:
         """Try a popped pod again after its back-off."""
         self._entries[entry.info.uid] = entry
         self._back_off(entry)
 
     @property
-    def parked(self) -> Sequence[Queued]:
+    def unschedulable_pods(self) -> Sequence[QueuedPod]:
         """The unschedulable pods, which wait for a change of the cluster."""
         return list(self._parked.values())
 
     @property
-    def listening(self) -> Sequence[Queued]:
+    def pods_awaiting_events(self) -> Sequence[QueuedPod]:
         """The unschedulable pods that wait for a cluster event; most only wait for room."""
         return list(self._listening.values())
 
     @property
-    def parked_alike(self) -> Sequence[Sequence[PodInfo]]:
+    def unschedulable_groups(self) -> Sequence[Sequence[PodInfo]]:
         """The unschedulable pods in groups of equivalent pods, in the order of arrival."""
         return [[entry.info for entry in alike.values()] for alike in self._alike.values()]
 
@@ -202,36 +205,38 @@ class SchedulingQueue:
         if self._active:
             return 0.0
         due = [self._backoff[0][0]] if self._backoff else []
-        due += [entry.tried_s + LONGEST_PARKED_S for entry in self._longest_parked()]
+        due += [entry.tried_s + LONGEST_PARKED_S for entry in self._longest_unschedulable()]
         return min(due, default=None)
 
-    def _longest_parked(self) -> list[Queued]:
+    def _longest_unschedulable(self) -> list[QueuedPod]:
         """Return a list of the pod that has been unschedulable longest, or an empty list.
 
         Pods become unschedulable in the order of their attempts, so that pod is the first entry.
         """
         return [next(iter(self._parked.values()))] if self._parked else []
 
-    def _move_due(self, now_s: float) -> None:
-        while (oldest := self._longest_parked()) and oldest[0].tried_s + LONGEST_PARKED_S <= now_s:
+    def _move_due_pods(self, now_s: float) -> None:
+        while (oldest := self._longest_unschedulable()) and oldest[
+            0
+        ].tried_s + LONGEST_PARKED_S <= now_s:
             self._back_off(oldest[0])
         while self._backoff and self._backoff[0][0] <= now_s:
             _, serial, uid = heapq.heappop(self._backoff)
             entry = self._entries.get(uid)
-            if entry is not None and entry.serial == serial and entry.place is Place.BACKOFF:
+            if entry is not None and entry.serial == serial and entry.place is SubQueue.BACKOFF:
                 self._activate(entry)
 
-    def _activate(self, entry: Queued) -> None:
-        entry.place = Place.ACTIVE
+    def _activate(self, entry: QueuedPod) -> None:
+        entry.place = SubQueue.ACTIVE
         priority = entry.info.pod.spec.priority or 0
         heapq.heappush(self._active, (-priority, entry.serial, entry.info.uid))
 
-    def _back_off(self, entry: Queued) -> None:
-        self._unpark(entry)
-        entry.place = Place.BACKOFF
-        heapq.heappush(self._backoff, (self._due_s(entry), entry.serial, entry.info.uid))
+    def _back_off(self, entry: QueuedPod) -> None:
+        self._remove_from_unschedulable(entry)
+        entry.place = SubQueue.BACKOFF
+        heapq.heappush(self._backoff, (self._backoff_end_s(entry), entry.serial, entry.info.uid))
 
-    def _due_s(self, entry: Queued) -> float:
+    def _backoff_end_s(self, entry: QueuedPod) -> float:
         if not entry.attempts:
             return entry.tried_s
         wait_s = self._first_backoff_s * 2.0 ** min(entry.attempts - 1, 30)
@@ -243,16 +248,16 @@ class SchedulingQueue:
         backoff = {(serial, uid) for _, serial, uid in self._backoff}
         for uid, entry in self._entries.items():
             found = {
-                Place.ACTIVE: (entry.serial, uid) in active,
-                Place.BACKOFF: (entry.serial, uid) in backoff,
-                Place.UNSCHEDULABLE: self._parked.get(uid) is entry,
-                Place.GATED: bool(entry.info.pod.spec.scheduling_gates),
+                SubQueue.ACTIVE: (entry.serial, uid) in active,
+                SubQueue.BACKOFF: (entry.serial, uid) in backoff,
+                SubQueue.UNSCHEDULABLE: self._parked.get(uid) is entry,
+                SubQueue.GATED: bool(entry.info.pod.spec.scheduling_gates),
             }
             if not found[entry.place]:
                 raise AssertionError(f"pod {entry.info.key} is lost: {entry.place}")
         if self._listening != {uid: e for uid, e in self._parked.items() if e.wakes}:
             raise AssertionError("a pod listens to the wrong events")
-        if any(e.place is not Place.UNSCHEDULABLE for e in self._parked.values()):
+        if any(e.place is not SubQueue.UNSCHEDULABLE for e in self._parked.values()):
             raise AssertionError("a pod is parked twice")
         if {uid for alike in self._alike.values() for uid in alike} != self._parked.keys():
             raise AssertionError("the groups of parked pods are wrong")

@@ -125,7 +125,7 @@ class Node(objects.Node, frozen=True, kw_only=True):
     status: NodeStatus = NodeStatus()
 
 
-class Object(View, frozen=True, kw_only=True):
+class MetadataOnlyObject(View, frozen=True, kw_only=True):
     """An object of which the scheduler reads only the metadata, such as a Namespace."""
 
     metadata: ObjectMeta = ObjectMeta()

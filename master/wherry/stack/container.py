@@ -6,12 +6,12 @@ import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from wherry.agent.pod.isolation.sysctls import SAFE, dotted, parse_allowed
+from wherry.agent.pod.isolation.sysctls import SAFE, parse_allowed, to_dot_notation
 from wherry.api import Object
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.stack.model import Keys, present
-from wherry.stack.names import is_label
+from wherry.stack.model import ComposeMapping, non_empty_fields
+from wherry.stack.names import is_dns_label
 
 _PULL_POLICIES: Final = {
     "always": "Always",
@@ -32,34 +32,36 @@ _REFUSED: Final = {
 }
 
 
-def seconds(keys: Keys, key: str, default: int = 0) -> int:
+def duration_seconds(keys: ComposeMapping, key: str, default: int = 0) -> int:
     """Return the Compose duration at `key`, like `1m30s`, in seconds rounded up, or `default`."""
-    text = keys.take(key)
+    text = keys.consume(key)
     return default if text is None else math.ceil(parse_duration(text))
 
 
-def container(service: Keys, name: str) -> Object:
+def build_container(service: ComposeMapping, name: str) -> Object:
     """Return the pod container for a Compose service, without its mounts and ports."""
     for key, reason in _REFUSED.items():
-        if service.take(key):
-            service.refuse(key, reason)
-    variables = service.take("environment", {})
-    return present(
+        if service.consume(key):
+            service.add_refusal(key, reason)
+    variables = service.consume("environment", {})
+    return non_empty_fields(
         name=name,
-        image=_image(service),
+        image=_require_image(service),
         imagePullPolicy=_pull_policy(service),
-        **_command(service),
-        workingDir=service.take("working_dir"),
-        env=[{"name": k, "value": _literal(v)} for k, v in variables.items() if v is not None],
-        stdin=service.take("stdin_open"),
-        tty=service.take("tty"),
-        readinessProbe=_probe(service.child("healthcheck")),
-        resources=_resources(service),
-        securityContext=_security(service),
+        **_command_fields(service),
+        workingDir=service.consume("working_dir"),
+        env=[
+            {"name": k, "value": _escape_dollars(v)} for k, v in variables.items() if v is not None
+        ],
+        stdin=service.consume("stdin_open"),
+        tty=service.consume("tty"),
+        readinessProbe=_probe_from_healthcheck(service.child("healthcheck")),
+        resources=_translate_resources(service),
+        securityContext=_security_context(service),
     )
 
 
-def pod_settings(service: Keys, guests: Sequence[Keys] = ()) -> Object:
+def pod_settings(service: ComposeMapping, guests: Sequence[ComposeMapping] = ()) -> Object:
     """Return a Compose service's pod-level fields: sysctls, hostname, grace period and so on.
 
     `guests` are the other services that run in the same pod.
@@ -70,23 +72,29 @@ def pod_settings(service: Keys, guests: Sequence[Keys] = ()) -> Object:
     shared = {}
     members = [service, *guests]
     for member in members:
-        sysctls |= _sysctls(member)
-        groups += [_number(member, "group_add", it, "group") for it in member.take("group_add", ())]
+        sysctls |= _translate_sysctls(member)
+        groups += [
+            _numeric_id(member, "group_add", it, "group") for it in member.consume("group_add", ())
+        ]
         for key, field in (("pid", "hostPID"), ("ipc", "hostIPC")):
             if member.values.get(key) == "host":
-                member.note(key, "shared with the node")
+                member.add_note(key, "shared with the node")
                 shared[field] = True
-    inits = [member.take("init") for member in members]
+    inits = [member.consume("init") for member in members]
     if any(inits) and "hostPID" not in shared:
         shared["shareProcessNamespace"] = True  # the sandbox's process then reaps orphans
-    return present(
+    return non_empty_fields(
         # A container of Docker has no token, and variables such as REDIS_PORT=tcp://... break images.
         automountServiceAccountToken=False,
         enableServiceLinks=False,
-        **_hostname(service),
-        runtimeClassName=None if service.take("runtime") == "runc" else service.take("runtime"),
-        terminationGracePeriodSeconds=max(seconds(it, "stop_grace_period", 10) for it in members),
-        securityContext=present(
+        **_hostname_fields(service),
+        runtimeClassName=None
+        if service.consume("runtime") == "runc"
+        else service.consume("runtime"),
+        terminationGracePeriodSeconds=max(
+            duration_seconds(it, "stop_grace_period", 10) for it in members
+        ),
+        securityContext=non_empty_fields(
             sysctls=[{"name": name, "value": value} for name, value in sysctls.items()],
             supplementalGroups=groups,
         ),
@@ -94,111 +102,118 @@ def pod_settings(service: Keys, guests: Sequence[Keys] = ()) -> Object:
     )
 
 
-def _sysctls(service: Keys) -> dict[str, str]:
-    found = {name: str(value) for name, value in service.take("sysctls", {}).items()}
+def _translate_sysctls(service: ComposeMapping) -> dict[str, str]:
+    found = {name: str(value) for name, value in service.consume("sysctls", {}).items()}
     for name in found:
         try:
             parse_allowed([name])
         except ConfigError:
-            service.refuse(
+            service.add_refusal(
                 "sysctls", f"{name} applies to a whole node; remove it, and set it there"
             )
-    if unsafe := [name for name in found if dotted(name) not in SAFE]:
-        service.note("sysctls", f"nodes need --allowed-unsafe-sysctls for {', '.join(unsafe)}")
+    if unsafe := [name for name in found if to_dot_notation(name) not in SAFE]:
+        service.add_note("sysctls", f"nodes need --allowed-unsafe-sysctls for {', '.join(unsafe)}")
     return found
 
 
-def _hostname(service: Keys) -> Object:
+def _hostname_fields(service: ComposeMapping) -> Object:
     name = service.values.get("hostname", "").lower()
     if not name:
         return {}
-    if domain := service.take("domainname"):
+    if domain := service.consume("domainname"):
         name = f"{name}.{domain.lower()}"
-    if is_label(name):
-        service.take("hostname")
+    if is_dns_label(name):
+        service.consume("hostname")
         return {"hostname": name}
     if _HOSTNAME.fullmatch(name) and service.values.get("network_mode") != "host":
-        service.take("hostname")
+        service.consume("hostname")
         return {"hostnameOverride": name}
-    service.note("hostname", f"other services find this name, but the pod cannot be called {name}")
+    service.add_note(
+        "hostname", f"other services find this name, but the pod cannot be called {name}"
+    )
     return {}
 
 
-def _pull_policy(service: Keys) -> str:
+def _pull_policy(service: ComposeMapping) -> str:
     """Return the `imagePullPolicy` for a Compose service's `pull_policy`, IfNotPresent by default.
 
     Without an explicit policy, the tag `latest` would be pulled at every restart.
     """
-    given = service.take("pull_policy", "missing")
+    given = service.consume("pull_policy", "missing")
     if given == "always":
-        service.note(
+        service.add_note(
             "pull_policy", "restarts pull too; without this key, only `deploy --pull` does"
         )
     elif given not in _PULL_POLICIES:
-        service.note("pull_policy", f"{given} has no effect; `deploy --pull` updates the image")
+        service.add_note("pull_policy", f"{given} has no effect; `deploy --pull` updates the image")
     return _PULL_POLICIES.get(given, "IfNotPresent")
 
 
-def _image(service: Keys) -> str:
-    image: str = service.take("image", "")
+def _require_image(service: ComposeMapping) -> str:
+    image: str = service.consume("image", "")
     if not image:
-        service.refuse("build", "nodes build no images; build and push it, and name it in `image`")
+        service.add_refusal(
+            "build", "nodes build no images; build and push it, and name it in `image`"
+        )
     elif not re.fullmatch(r"\w(\S*\w)?", image):
-        service.refuse("image", f"{image!r} is not a valid image name; is a variable not set?")
-    elif service.take("build"):
-        service.note("build", f"no effect: push {image}, or use `wherry image load`")
+        service.add_refusal("image", f"{image!r} is not a valid image name; is a variable not set?")
+    elif service.consume("build"):
+        service.add_note("build", f"no effect: push {image}, or use `wherry image load`")
     return image
 
 
-def _literal(text: str) -> str:
+def _escape_dollars(text: str) -> str:
     """Double each `$` in `text`, so that the agent does not expand `$(NAME)`."""
     return text.replace("$", "$$")
 
 
-def _literals(words: Iterable[str]) -> list[str]:
-    return [_literal(word) for word in words]
+def _escape_dollars_in_all(words: Iterable[str]) -> list[str]:
+    return [_escape_dollars(word) for word in words]
 
 
-def _command(service: Keys) -> Object:
-    entrypoint, command = service.take("entrypoint"), service.take("command")
+def _command_fields(service: ComposeMapping) -> Object:
+    entrypoint, command = service.consume("entrypoint"), service.consume("command")
     if entrypoint == []:  # a pod can replace the image's entry point, but not clear it
         entrypoint, command = command, None
         if not entrypoint:
-            service.refuse("entrypoint", "an empty entrypoint needs a `command`")
+            service.add_refusal("entrypoint", "an empty entrypoint needs a `command`")
     elif command == [] and not entrypoint:
-        service.note("command", "no effect: a pod cannot clear the image's command")
-    return {"command": _literals(entrypoint or ()), "args": _literals(command or ())}
-
-
-def _probe(check: Keys) -> Object | None:
-    how, *words = check.values.get("test") or ["NONE"]
-    if check.take("disable") or how == "NONE":
-        if check.values.get("test") == ["NONE"]:
-            check.take("test")
-        return None
-    check.take("test")
-    command = ["/bin/sh", "-c", " ".join(words)] if how == "CMD-SHELL" else words
+        service.add_note("command", "no effect: a pod cannot clear the image's command")
     return {
-        "exec": {"command": _literals(command)},
-        "periodSeconds": seconds(check, "interval") or 30,
-        "timeoutSeconds": seconds(check, "timeout") or 30,
-        "failureThreshold": check.take("retries") or 3,
+        "command": _escape_dollars_in_all(entrypoint or ()),
+        "args": _escape_dollars_in_all(command or ()),
     }
 
 
-def _resources(service: Keys) -> Object:
+def _probe_from_healthcheck(check: ComposeMapping) -> Object | None:
+    how, *words = check.values.get("test") or ["NONE"]
+    if check.consume("disable") or how == "NONE":
+        if check.values.get("test") == ["NONE"]:
+            check.consume("test")
+        return None
+    check.consume("test")
+    command = ["/bin/sh", "-c", " ".join(words)] if how == "CMD-SHELL" else words
+    return {
+        "exec": {"command": _escape_dollars_in_all(command)},
+        "periodSeconds": duration_seconds(check, "interval") or 30,
+        "timeoutSeconds": duration_seconds(check, "timeout") or 30,
+        "failureThreshold": check.consume("retries") or 3,
+    }
+
+
+def _translate_resources(service: ComposeMapping) -> Object:
     resources = service.child("deploy").child("resources")
     most, least = resources.child("limits"), resources.child("reservations")
     for key in ("devices", "generic_resources"):
-        if least.take(key):
-            least.refuse(key, _REFUSED["gpus"])
-    cpus, memory = service.take("cpus"), service.take("mem_limit")
-    limits = _quantities(most.take("cpus", cpus), most.take("memory", memory))
+        if least.consume(key):
+            least.add_refusal(key, _REFUSED["gpus"])
+    cpus, memory = service.consume("cpus"), service.consume("mem_limit")
+    limits = _quantities(most.consume("cpus", cpus), most.consume("memory", memory))
     reserved = _quantities(
-        least.take("cpus"), least.take("memory", service.take("mem_reservation"))
+        least.consume("cpus"), least.consume("memory", service.consume("mem_reservation"))
     )
     # Kubernetes would reserve as much as the limit; Docker reserves nothing.
-    return present(limits=limits, requests=dict.fromkeys(limits, "0") | reserved)
+    return non_empty_fields(limits=limits, requests=dict.fromkeys(limits, "0") | reserved)
 
 
 def _quantities(cpus: str | float | None, memory_bytes: str | int | None) -> dict[str, str]:
@@ -210,7 +225,7 @@ def _quantities(cpus: str | float | None, memory_bytes: str | int | None) -> dic
     return found
 
 
-def _number(service: Keys, key: str, name: str | int, database: str) -> int:
+def _numeric_id(service: ComposeMapping, key: str, name: str | int, database: str) -> int:
     """Return the numeric id for a Compose user or group `name`, which is a number or `root`.
 
     Any other name refuses the stack, since only the image's /etc/`database` could resolve it.
@@ -222,40 +237,44 @@ def _number(service: Keys, key: str, name: str | int, database: str) -> int:
         run += ["grep", f"^{name}:", f"/etc/{database}"]
         # --attach only waits for the pod: it misses what was printed before it connected.
         command = f"{shlex.join(run)} >/dev/null; kubectl logs {pod}; kubectl delete pod {pod}"
-        service.refuse(key, f"a pod needs a number for {name!r}; write the first one of: {command}")
+        service.add_refusal(
+            key, f"a pod needs a number for {name!r}; write the first one of: {command}"
+        )
         return 0
     return 0 if name == "root" else int(name)
 
 
-def _security(service: Keys) -> Object:
-    user, _, group = service.take("user", "").partition(":")
+def _security_context(service: ComposeMapping) -> Object:
+    user, _, group = service.consume("user", "").partition(":")
     added, dropped = (
-        [name.upper().removeprefix("CAP_") for name in service.take(key, ())]
+        [name.upper().removeprefix("CAP_") for name in service.consume(key, ())]
         for key in ("cap_add", "cap_drop")
     )
     if added:
-        service.note("cap_add", f"the container gets {', '.join(added)}")
-    if service.take("privileged"):
-        service.note("privileged", "the container has full access to its node")
-    context = present(
-        runAsUser=_number(service, "user", user, "passwd") if user else None,
-        runAsGroup=_number(service, "user", group, "group") if group else None,
-        privileged=service.take("privileged"),
-        readOnlyRootFilesystem=service.take("read_only"),
-        capabilities=present(add=added, drop=dropped),
+        service.add_note("cap_add", f"the container gets {', '.join(added)}")
+    if service.consume("privileged"):
+        service.add_note("privileged", "the container has full access to its node")
+    context = non_empty_fields(
+        runAsUser=_numeric_id(service, "user", user, "passwd") if user else None,
+        runAsGroup=_numeric_id(service, "user", group, "group") if group else None,
+        privileged=service.consume("privileged"),
+        readOnlyRootFilesystem=service.consume("read_only"),
+        capabilities=non_empty_fields(add=added, drop=dropped),
     )
-    for option in service.take("security_opt", ()):
+    for option in service.consume("security_opt", ()):
         match re.split("[:=]", option, maxsplit=1):
             case ["no-new-privileges"] | ["no-new-privileges", "true"]:
                 context["allowPrivilegeEscalation"] = False
             case ["seccomp" | "apparmor" as module, "unconfined"]:
                 field = "seccompProfile" if module == "seccomp" else "appArmorProfile"
                 context[field] = {"type": "Unconfined"}
-                service.note("security_opt", f"the container runs without {module}")
+                service.add_note("security_opt", f"the container runs without {module}")
             case ["apparmor", profile]:
                 context["appArmorProfile"] = {"type": "Localhost", "localhostProfile": profile}
             case ["seccomp", _]:
-                service.refuse("security_opt", "a seccomp profile must be installed on the nodes")
+                service.add_refusal(
+                    "security_opt", "a seccomp profile must be installed on the nodes"
+                )
             case _:
-                service.note("security_opt", f"{option} has no effect")
+                service.add_note("security_opt", f"{option} has no effect")
     return context

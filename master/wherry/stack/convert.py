@@ -11,22 +11,28 @@ from typing import Final
 
 from wherry.api import Object
 from wherry.stack import https, network
-from wherry.stack.container import container, pod_settings, seconds
+from wherry.stack.container import build_container, duration_seconds, pod_settings
 from wherry.stack.model import (
     DIGEST,
     HEALTHY,
     ROLLBACK,
     STARTED,
-    Keys,
-    Project,
+    ComposeMapping,
+    ComposeProject,
     Stack,
-    Workload,
-    present,
+    StackWorkload,
+    non_empty_fields,
 )
-from wherry.stack.mounts import Mounts, volume_claims
+from wherry.stack.mounts import MountTranslator, volume_claims
 from wherry.stack.names import digest, object_name
-from wherry.stack.placement import placement
-from wherry.stack.restart import check_guest, job_policy, kind_of, must_complete, note_restarts
+from wherry.stack.placement import placement_fields
+from wherry.stack.restart import (
+    check_shared_pod_member,
+    job_policy,
+    must_complete,
+    note_restarts,
+    workload_kind,
+)
 
 _PROGRESS_DEADLINE_S: Final = 600
 _MONITOR_S: Final = 30
@@ -36,7 +42,7 @@ _REVISIONS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
-class _Pod:
+class _ServicePod:
     """A Compose service and the services that share its network, which become one pod.
 
     `members` and `mounts` are keyed by service name, with the pod's own service first.
@@ -45,13 +51,13 @@ class _Pod:
     name: str
     kind: str
     replicas: int
-    members: Mapping[str, Keys]
-    mounts: Mapping[str, Mounts]
+    members: Mapping[str, ComposeMapping]
+    mounts: Mapping[str, MountTranslator]
     ports: list[Object]
     """The container ports that the pod publishes on its node."""
 
     @property
-    def service(self) -> Keys:
+    def service(self) -> ComposeMapping:
         return self.members[self.name]
 
     @property
@@ -63,63 +69,67 @@ class _Pod:
         return self.service.values.get("network_mode") == "host"
 
 
-def convert(project: Project) -> Stack:
+def convert_project(project: ComposeProject) -> Stack:
     """Translate a Compose project into a `Stack`; a stack with `refusals` must not be applied."""
     stack = Stack(project.name)
-    top = Keys(project.model, "", stack)
-    top.take("name")
-    services = top.named("services")
+    top = ComposeMapping(project.model, "", stack)
+    top.consume("name")
+    services = top.named_children("services")
     if not services:
-        top.refuse("services", "there are no services; do they all have a profile?")
+        top.add_refusal("services", "there are no services; do they all have a profile?")
     _check_names(project, top)
-    hosts = network.hosts(project, services)
+    hosts = network.network_mode_targets(project, services)
     owners = {name: service for name, service in services.items() if hosts[name] == name}
     loopback = network.loopback_ports(project)
     pods = {}
     for name, service in owners.items():
         members = {name: service} | {it: services[it] for it in services if hosts[it] == name}
-        kind, replicas = _shape(project, name, service)
+        kind, replicas = _kind_and_replicas(project, name, service)
         single = replicas <= 1 and kind != "DaemonSet"
-        mounts = {it: Mounts(project, top, stack, single=single) for it in members}
+        mounts = {it: MountTranslator(project, top, stack, single=single) for it in members}
         for it, keys in members.items():
-            mounts[it].read(keys, it)
-        ports = network.publish(service, name, stack, loopback if single else ())
-        pods[name] = _Pod(name, kind, replicas, members, mounts, ports)
+            mounts[it].translate_service(keys, it)
+        ports = network.publish_ports(service, name, stack, loopback if single else ())
+        pods[name] = _ServicePod(name, kind, replicas, members, mounts, ports)
     _check_mounts(project, [it for pod in pods.values() for it in pod.mounts.values()], stack)
-    done: dict[str, Workload] = {}
-    for name in _order(top, hosts):
+    done: dict[str, StackWorkload] = {}
+    for name in _dependency_order(top, hosts):
         needs, followed = _dependencies(pods[name], services, hosts, done)
-        made = _workload(project, pods[name], _neighbours(name, pods), stack, followed)
-        done[name] = Workload(made, needs, must_complete(project, name))
+        made = _build_workload(project, pods[name], _colocated_pods(name, pods), stack, followed)
+        done[name] = StackWorkload(made, needs, must_complete(project, name))
     stack.workloads = [*done.values()]
-    alone = {name for name, workload in done.items() if _never_two(workload.object)}
-    network.keep_ports_open(stack, alone)
+    alone = {name for name, workload in done.items() if _never_runs_two_pods(workload.object)}
+    network.publish_not_ready_addresses(stack, alone)
     for name, service in services.items():
         https.add_ingress(service, name, hosts[name], stack)
-    network.add_names(project, owners, stack, alone)
-    network.add_policies(top, owners, stack)
-    network.note_dockers_resolver(project, stack)
-    if unread := [*top.unread()]:
+    network.add_dns_names(project, owners, stack, alone)
+    network.add_network_policies(top, owners, stack)
+    network.note_docker_resolver(project, stack)
+    if unread := [*top.unread_keys()]:
         stack.notes.append(f"no effect: {', '.join(unread)}")
     stack.notes = [*dict.fromkeys(stack.notes)]
     stack.refusals = [*dict.fromkeys(stack.refusals)]
     return stack
 
 
-def _check_names(project: Project, top: Keys) -> None:
+def _check_names(project: ComposeProject, top: ComposeMapping) -> None:
     """Refuse the stack if two Compose services, or two volumes, map to the same object name."""
     first: dict[str, str] = {}
     for name in project.model["services"]:
         if (other := first.setdefault(object_name(name), name)) != name:
-            top.child("services").refuse(name, f"{other} is also called {object_name(name)} here")
+            top.child("services").add_refusal(
+                name, f"{other} is also called {object_name(name)} here"
+            )
     first = {}
     for key, claim in volume_claims(project).items():
         given = project.model["volumes"][key].get("name", key)
         if (other := first.setdefault(claim, given)) != given:
-            top.child("volumes").refuse(key, f"{other} is also called {claim} here; rename one")
+            top.child("volumes").add_refusal(
+                key, f"{other} is also called {claim} here; rename one"
+            )
 
 
-def _check_mounts(project: Project, mounts: Sequence[Mounts], stack: Stack) -> None:
+def _check_mounts(project: ComposeProject, mounts: Sequence[MountTranslator], stack: Stack) -> None:
     filled = {claim for each in mounts for claim in each.filled}
     for each in mounts:
         stack.unfilled |= {name: why for name, why in each.unfilled.items() if name not in filled}
@@ -138,17 +148,17 @@ def _check_mounts(project: Project, mounts: Sequence[Mounts], stack: Stack) -> N
             stack.refusals.append(f"--node-path: no service mounts {root} or a path below it")
 
 
-def _order(top: Keys, hosts: Mapping[str, str]) -> list[str]:
+def _dependency_order(top: ComposeMapping, hosts: Mapping[str, str]) -> list[str]:
     """Return the Compose services that own a pod, sorted so that `depends_on` comes first."""
     before: dict[str, list[str]] = {host: [] for host in hosts.values()}
-    for name, service in top.named("services").items():
+    for name, service in top.named_children("services").items():
         needed = [hosts[it] for it in service.values.get("depends_on", {}) if it in hosts]
         before[hosts[name]] += [it for it in needed if it != hosts[name]]
     try:
         return [*TopologicalSorter(before).static_order()]
     except CycleError as error:  # the parser has refused cycles among the services themselves
         cycle = " and ".join(sorted(set(error.args[1])))
-        top.refuse(
+        top.add_refusal(
             "services",
             f"the pods of {cycle} wait for each other, as services that share a network start"
             " together; remove one `depends_on`",
@@ -156,31 +166,35 @@ def _order(top: Keys, hosts: Mapping[str, str]) -> list[str]:
         return []
 
 
-def _never_two(workload: Object) -> bool:
+def _never_runs_two_pods(workload: Object) -> bool:
     spec = workload["spec"]
     if workload["kind"] == "Job":
         return bool(spec["completions"] == 1)
     return bool(spec.get("replicas") == 1 and spec["strategy"]["type"] == "Recreate")
 
 
-def _shape(project: Project, name: str, service: Keys) -> tuple[str, int]:
+def _kind_and_replicas(
+    project: ComposeProject, name: str, service: ComposeMapping
+) -> tuple[str, int]:
     """Return the workload kind (Deployment, DaemonSet or Job) and replicas of a Compose service."""
-    kind, deploy = kind_of(project, name, service), service.child("deploy")
-    return kind, 1 if kind == "DaemonSet" else deploy.take("replicas", service.take("scale", 1))
+    kind, deploy = workload_kind(project, name, service), service.child("deploy")
+    return kind, 1 if kind == "DaemonSet" else deploy.consume(
+        "replicas", service.consume("scale", 1)
+    )
 
 
-def _neighbours(name: str, pods: Mapping[str, _Pod]) -> list[_Pod]:
+def _colocated_pods(name: str, pods: Mapping[str, _ServicePod]) -> list[_ServicePod]:
     """Return the pods that must run on the same node as the pod `name`, itself included.
 
     If `c` mounts the claims of `a` and of `b`, those two must not start on different nodes.
     """
     group = [name]
     for member in group:  # the list grows
-        group += [it for it in pods if it not in group and _need_one_node(pods[member], pods[it])]
+        group += [it for it in pods if it not in group and _must_share_node(pods[member], pods[it])]
     return [pods[it] for it in sorted(group, key=object_name)]
 
 
-def _need_one_node(one: _Pod, other: _Pod) -> bool:
+def _must_share_node(one: _ServicePod, other: _ServicePod) -> bool:
     """Tell whether two pods share a claim, or one may reach the other at 127.0.0.1."""
     if one.claims & other.claims:
         return True
@@ -192,27 +206,31 @@ def _need_one_node(one: _Pod, other: _Pod) -> bool:
     return listening and any(pod.host_network for pod in both) and places[0] == places[1]
 
 
-def _workload(
-    project: Project, pod: _Pod, group: Sequence[_Pod], stack: Stack, followed: list[str]
+def _build_workload(
+    project: ComposeProject,
+    pod: _ServicePod,
+    group: Sequence[_ServicePod],
+    stack: Stack,
+    followed: list[str],
 ) -> Object:
     service, deploy = pod.service, pod.service.child("deploy")
     if pod.claims:
         if pod.kind == "DaemonSet":
-            deploy.refuse("mode", "global needs a volume on each node, and a PVC is on one")
+            deploy.add_refusal("mode", "global needs a volume on each node, and a PVC is on one")
         elif pod.replicas > 1:
-            deploy.note("replicas", "all run on the node that has their PVC")
+            deploy.add_note("replicas", "all run on the node that has their PVC")
     together = [object_name(it.name) for it in group]
     if pod.host_network and len(group) > 1:
-        service.note("network_mode", f"{', '.join(together)} run on one node")
-    labels = network.selector(stack, pod.name)
+        service.add_note("network_mode", f"{', '.join(together)} run on one node")
+    labels = network.service_selector(stack, pod.name)
     pinned = any(mounts.pinned for it in group for mounts in it.mounts.values())
     guests = [keys for name, keys in pod.members.items() if name != pod.name]
     spec = {
-        **_containers(project, pod),
-        **present(volumes=_volumes(pod, group)),
+        **_container_fields(project, pod),
+        **non_empty_fields(volumes=_pod_volumes(pod, group)),
         **pod_settings(service, guests),
         **network.pod_network(service),
-        **placement(service, labels, project.node if pinned else "", together),
+        **placement_fields(service, labels, project.node if pinned else "", together),
     }
     annotations = {DIGEST: digest([spec, followed])}
     template = {"metadata": {"labels": labels, "annotations": annotations}, "spec": spec}
@@ -220,20 +238,20 @@ def _workload(
     if pod.kind == "Job":
         spec["restartPolicy"], retries = job_policy(project, pod.name, service)
         outer = {"completions": pod.replicas, "parallelism": pod.replicas, "backoffLimit": retries}
-        made = stack.new("batch/v1", pod.kind, object_name(pod.name), spec=outer)
+        made = stack.new_object("batch/v1", pod.kind, object_name(pod.name), spec=outer)
     else:
         note_restarts(service)
         outer = {"selector": {"matchLabels": labels}, "revisionHistoryLimit": _REVISIONS}
-        made = stack.new("apps/v1", pod.kind, object_name(pod.name), spec=outer)
+        made = stack.new_object("apps/v1", pod.kind, object_name(pod.name), spec=outer)
         # A second pod would write to the same files, or find the node's port taken.
         writes = any(mounts.writes for mounts in pod.mounts.values())
         exclusive = writes or bool(pod.ports) or pod.host_network
-        _updates(service, made, pod.replicas, exclusive=exclusive)
+        _set_update_strategy(service, made, pod.replicas, exclusive=exclusive)
     made["spec"]["template"] = template
     return made
 
 
-def _volumes(pod: _Pod, group: Sequence[_Pod]) -> list[Object]:
+def _pod_volumes(pod: _ServicePod, group: Sequence[_ServicePod]) -> list[Object]:
     volumes = {name: it for mounts in pod.mounts.values() for name, it in mounts.volumes.items()}
     claims = sorted(claim for it in group for claim in it.claims)
     if claims and not pod.claims:
@@ -242,7 +260,7 @@ def _volumes(pod: _Pod, group: Sequence[_Pod]) -> list[Object]:
     return [*volumes.values()]
 
 
-def _containers(project: Project, pod: _Pod) -> Object:
+def _container_fields(project: ComposeProject, pod: _ServicePod) -> Object:
     """Return `containers` and `initContainers` for the Compose services that share one pod.
 
     A service on which another service of the pod depends with `service_healthy` becomes a sidecar
@@ -259,15 +277,15 @@ def _containers(project: Project, pod: _Pod) -> Object:
     rest = []
     for name in order:
         service = pod.members[name]
-        service.take("profiles")
-        made = container(service, object_name(name)) | present(
+        service.consume("profiles")
+        made = build_container(service, object_name(name)) | non_empty_fields(
             ports=pod.ports if name == pod.name else None,
             volumeMounts=[*pod.mounts[name].mounts.values()],
         )
         if name != pod.name:
-            service.take("container_name")
-            service.note("network_mode", f"{name} is a container in the pod of {pod.name}")
-            check_guest(project, name, service, pod.kind)
+            service.consume("container_name")
+            service.add_note("network_mode", f"{name} is a container in the pod of {pod.name}")
+            check_shared_pod_member(project, name, service, pod.kind)
         if name in awaited and "readinessProbe" in made:
             patient = {"periodSeconds": 2, "failureThreshold": 2**31 - 1}
             made["startupProbe"] = made["readinessProbe"] | patient
@@ -275,11 +293,14 @@ def _containers(project: Project, pod: _Pod) -> Object:
             first.append(made | {"restartPolicy": "Always"})
         else:
             rest.append(made)
-    return present(initContainers=first, containers=rest)
+    return non_empty_fields(initContainers=first, containers=rest)
 
 
 def _dependencies(
-    pod: _Pod, services: Mapping[str, Keys], hosts: Mapping[str, str], done: dict[str, Workload]
+    pod: _ServicePod,
+    services: Mapping[str, ComposeMapping],
+    hosts: Mapping[str, str],
+    done: dict[str, StackWorkload],
 ) -> tuple[dict[str, str], list[str]]:
     """Return a pod's `depends_on` conditions by workload name, and the digests it restarts with.
 
@@ -287,17 +308,19 @@ def _dependencies(
     """
     needs: dict[str, str] = {}
     followed = []
-    for name, keys in _depends_on(pod):
-        condition, restart = keys.take("condition", STARTED), keys.take("restart")
-        if keys.take("required") is False and name in hosts:
-            keys.note("required", "no effect: the deploy fails if this service does")
+    for name, keys in _depends_on_entries(pod):
+        condition, restart = keys.consume("condition", STARTED), keys.consume("restart")
+        if keys.consume("required") is False and name in hosts:
+            keys.add_note("required", "no effect: the deploy fails if this service does")
         if name not in hosts:  # not required, and of another profile
             continue
         check = services[name].values.get("healthcheck", {})
         if condition == HEALTHY and (
             check.get("disable") or check.get("test", ["NONE"]) == ["NONE"]
         ):
-            keys.note("condition", f"waits only for the start: {name} has no `healthcheck.test`")
+            keys.add_note(
+                "condition", f"waits only for the start: {name} has no `healthcheck.test`"
+            )
         if hosts[name] == pod.name:
             continue
         workload = done[hosts[name]]
@@ -308,43 +331,45 @@ def _dependencies(
     return needs, followed
 
 
-def _depends_on(pod: _Pod) -> Iterator[tuple[str, Keys]]:
+def _depends_on_entries(pod: _ServicePod) -> Iterator[tuple[str, ComposeMapping]]:
     for member in pod.members.values():
-        yield from member.named("depends_on").items()
+        yield from member.named_children("depends_on").items()
 
 
-def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool) -> None:
+def _set_update_strategy(
+    service: ComposeMapping, workload: Object, replicas: int, *, exclusive: bool
+) -> None:
     """Translate Compose's `deploy.update_config` into a Deployment's or DaemonSet's strategy."""
     update, spec = service.child("deploy").child("update_config"), workload["spec"]
-    start_first = update.take("order") == "start-first"
+    start_first = update.consume("order") == "start-first"
     if start_first and exclusive:
-        update.note("order", "no effect: the old pod must first release its volume or port")
+        update.add_note("order", "no effect: the old pod must first release its volume or port")
         start_first = False
-    at_once = update.take("parallelism", 1) or "100%"
+    at_once = update.consume("parallelism", 1) or "100%"
     surge, unavailable = (at_once, 0) if start_first else (0, at_once)
     steps = {"maxSurge": surge, "maxUnavailable": unavailable}
     rolling = {"type": "RollingUpdate", "rollingUpdate": steps}
     action = update.values.get("failure_action", "pause")
-    monitor_s = seconds(update, "monitor", _MONITOR_S if action == "rollback" else 0)
-    ready_s = max(seconds(update, "delay"), monitor_s)
-    spec |= present(minReadySeconds=ready_s or None)
+    monitor_s = duration_seconds(update, "monitor", _MONITOR_S if action == "rollback" else 0)
+    ready_s = max(duration_seconds(update, "delay"), monitor_s)
+    spec |= non_empty_fields(minReadySeconds=ready_s or None)
     if workload["kind"] == "DaemonSet":
         spec["updateStrategy"] = rolling
         return
     # With one replica, a rolling update would start the new pod while the old one terminates.
     recreate = not start_first and (replicas <= 1 or exclusive)
     if recreate and replicas > 1:
-        service.child("deploy").note(
+        service.child("deploy").add_note(
             "replicas", "an update stops all pods before it starts new ones"
         )
-    start_s = seconds(service.child("healthcheck"), "start_period")
+    start_s = duration_seconds(service.child("healthcheck"), "start_period")
     spec |= {
         "replicas": replicas,
         "strategy": {"type": "Recreate"} if recreate else rolling,
         "progressDeadlineSeconds": _PROGRESS_DEADLINE_S + start_s + ready_s,
     }
-    update.take("failure_action")
+    update.consume("failure_action")
     if action == "rollback":
         workload["metadata"]["annotations"] = {ROLLBACK: "true"}
     elif action != "pause":
-        update.note("failure_action", "no effect: an update stops at a pod that is not ready")
+        update.add_note("failure_action", "no effect: an update stops at a pod that is not ready")

@@ -28,21 +28,21 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.client.rest import RestApi
 from wherry.stack import nodes, storage
-from wherry.stack.model import ROLLBACK, STACK, Stack, Workload
-from wherry.stack.names import printable
+from wherry.stack.model import ROLLBACK, STACK, Stack, StackWorkload
+from wherry.stack.names import escape_unprintable
 from wherry.stack.progress import (
     can_roll_back,
-    failure,
-    given_up,
+    failing_pods,
+    format_kind_name,
     keep_shared_addresses,
-    key,
-    replacement,
-    runs_on,
-    shown,
-    to_prune,
+    keeps_running_job,
+    kind_and_name,
+    objects_to_prune,
+    permanent_failure_reason,
+    replacement_patch,
 )
-from wherry.stack.pull import pull as pull_images
-from wherry.stack.waiting import Failure, Seen, Wait
+from wherry.stack.pull import pull_images
+from wherry.stack.waiting import DeployFailure, DeployWaiter, StackSnapshot
 
 WORKLOADS: Final = (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.JOB)
 CLAIM: Final = kinds.PERSISTENT_VOLUME_CLAIM
@@ -68,12 +68,12 @@ _AGENT_S: Final = 10.0
 _ROLLBACK_S: Final = 120.0
 
 
-def rewrites_key(name: str) -> str:
+def dns_rewrites_key(name: str) -> str:
     """Return the stack's key in the ConfigMap `kube-system/coredns-custom`."""
     return f"stack-{name}.override"
 
 
-async def find(api: RestApi, wanted: Iterable[Kind], name: str = "") -> list[Object]:
+async def list_stack_objects(api: RestApi, wanted: Iterable[Kind], name: str = "") -> list[Object]:
     """Return the objects of the `wanted` kinds in the stack `name`; with "", in all stacks."""
     labels = f"{STACK}={name}" if name else STACK
     found: list[Object] = []
@@ -86,21 +86,23 @@ async def find(api: RestApi, wanted: Iterable[Kind], name: str = "") -> list[Obj
     return found
 
 
-def _refuse(problems: Sequence[str]) -> None:
+def _raise_problems(problems: Sequence[str]) -> None:
     if problems:
-        raise ConfigError("\n  ".join(["the stack was not deployed:", *map(printable, problems)]))
+        raise ConfigError(
+            "\n  ".join(["the stack was not deployed:", *map(escape_unprintable, problems)])
+        )
 
 
 def _storage_problems(
     stack: Stack, actual: Collection[Object], allowed: Collection[str]
 ) -> list[str]:
-    claims = {key(obj)[1]: obj for obj in actual if obj["kind"] == CLAIM.kind}
+    claims = {kind_and_name(obj)[1]: obj for obj in actual if obj["kind"] == CLAIM.kind}
     workloads = [obj for obj in actual if _KINDS[obj["kind"]] in WORKLOADS]
-    changes = storage.changes(stack, workloads, claims, allowed)
+    changes = storage.find_storage_changes(stack, workloads, claims, allowed)
     return [
         *([*changes, storage.REMEDY] if changes else ()),
         *(why for name, why in stack.unfilled.items() if name not in claims),
-        *nodes.split_claims(stack, claims.values()),
+        *nodes.split_claim_errors(stack, claims.values()),
     ]
 
 
@@ -132,8 +134,11 @@ class Deployer:
             ConfigError: the stack cannot be applied, or a service does not get ready.
         """
         exists = await self._get(kinds.NAMESPACE, self._name) is not None
-        actual = {key(obj): obj for obj in await find(self._api, _KINDS.values(), self._name)}
-        _refuse(
+        actual = {
+            kind_and_name(obj): obj
+            for obj in await list_stack_objects(self._api, _KINDS.values(), self._name)
+        }
+        _raise_problems(
             [
                 *_storage_problems(stack, actual.values(), change_storage),
                 *await self._node_problems(stack),
@@ -144,18 +149,20 @@ class Deployer:
             await self._api.create(kinds.NAMESPACE, body)
             self._say(f"namespace/{self._name} created")
         keep_shared_addresses(stack, actual.values())
-        await self._check(stack, actual, "default" if dry_run and not exists else self._name)
-        await self._rewrite(stack.rewrites, dry_run=True)
-        users = await find(self._api, (kinds.REPLICA_SET, kinds.POD), self._name)
-        pruned = to_prune(stack, actual.values(), users)
+        await self._dry_run_stack(
+            stack, actual, "default" if dry_run and not exists else self._name
+        )
+        await self._write_dns_rewrites(stack.rewrites, dry_run=True)
+        users = await list_stack_objects(self._api, (kinds.REPLICA_SET, kinds.POD), self._name)
+        pruned = objects_to_prune(stack, actual.values(), users)
         for (kind, name), obj in actual.items():
             if kind == CLAIM.kind and (kind, name) not in {*stack.objects, *stack.external}:
-                self._say(f"{shown(obj)} is no longer used, and keeps its data")
+                self._say(f"{format_kind_name(obj)} is no longer used, and keeps its data")
         if dry_run:
             for obj in stack.manifests():
-                self._say(f"{shown(obj)} accepted (server dry run)")
+                self._say(f"{format_kind_name(obj)} accepted (server dry run)")
             for obj in pruned:
-                self._say(f"{shown(obj)} pruned (dry run)")
+                self._say(f"{format_kind_name(obj)} pruned (dry run)")
             return
         pods = [obj for obj in users if obj["kind"] == kinds.POD.kind]
         if pull:
@@ -167,12 +174,12 @@ class Deployer:
                 say=self._say,
                 timeout_s=self._timeout_s,
             )
-        nodes.stay(stack, actual.values(), pods)
-        await self._delete(pruned, "pruned")
-        await self._rewrite(stack.rewrites)
+        nodes.prefer_current_nodes(stack, actual.values(), pods)
+        await self._delete_and_wait(pruned, "pruned")
+        await self._write_dns_rewrites(stack.rewrites)
         for its_key, obj in sorted(stack.objects.items()):
-            await self._apply(obj, actual.get(its_key))
-        await self._start(stack, actual, detach=detach)
+            await self._apply_object(obj, actual.get(its_key))
+        await self._roll_out_workloads(stack, actual, detach=detach)
 
     async def remove(self, *, volumes: bool) -> None:
         """Delete the stack's objects, its PVCs only with `volumes`; the namespace stays.
@@ -180,16 +187,18 @@ class Deployer:
         Raises:
             ConfigError: there is no such stack, or its pods do not end.
         """
-        found = await find(self._api, _KINDS.values(), self._name)
-        await self._rewrite([])
+        found = await list_stack_objects(self._api, _KINDS.values(), self._name)
+        await self._write_dns_rewrites([])
         if not found:
             raise ConfigError(f"nothing found in stack {self._name}")
         # Policies and claims go only after the pods that they protect and serve.
         for group in (WORKLOADS, (*_OTHERS, CLAIM) if volumes else _OTHERS):
-            await self._delete([obj for obj in found if _KINDS[obj["kind"]] in group], "deleted")
+            await self._delete_and_wait(
+                [obj for obj in found if _KINDS[obj["kind"]] in group], "deleted"
+            )
         for obj in found:
             if obj["kind"] == CLAIM.kind and not volumes:
-                self._say(f"{shown(obj)} keeps its data; --volumes deletes it")
+                self._say(f"{format_kind_name(obj)} keeps its data; --volumes deletes it")
 
     async def _get(self, kind: Kind, name: str, namespace: str = "") -> Object | None:
         try:
@@ -208,7 +217,7 @@ class Deployer:
                 found = await self._list(kinds.NODE)
             except ForbiddenError:
                 return []
-            missing = nodes.missing_images(stack, found)
+            missing = nodes.missing_image_errors(stack, found)
             if not missing or asyncio.get_running_loop().time() >= deadline:
                 break
             await asyncio.sleep(_POLL_S)
@@ -220,10 +229,10 @@ class Deployer:
                 async with asyncio.timeout(_AGENT_S):
                     page = await self._api.request("GET", f"/api/v1/nodes/{name}/proxy/configz")
                 allowed[name] = json.loads(page)["kubeletconfig"]["allowedUnsafeSysctls"]
-        refused = nodes.refused_sysctls(stack, found, allowed)
-        return [*nodes.unknown_nodes(stack, found), *missing, *refused]
+        refused = nodes.refused_sysctl_errors(stack, found, allowed)
+        return [*nodes.unknown_node_errors(stack, found), *missing, *refused]
 
-    async def _check(
+    async def _dry_run_stack(
         self, stack: Stack, actual: dict[tuple[str, str], Object], namespace: str
     ) -> None:
         """Dry-run the stack's objects, and raise `ConfigError` before anything has changed.
@@ -236,45 +245,47 @@ class Deployer:
             if await self._get(_KINDS[kind], name) is None
         ]
         for obj in stack.manifests():
-            kind, old = _KINDS[obj["kind"]], actual.get(key(obj))
-            if old is None and await self._get(kind, key(obj)[1]):
-                problems.append(f"{shown(obj)} exists and does not belong to the stack")
+            kind, old = _KINDS[obj["kind"]], actual.get(kind_and_name(obj))
+            if old is None and await self._get(kind, kind_and_name(obj)[1]):
+                problems.append(f"{format_kind_name(obj)} exists and does not belong to the stack")
             elif old and "deletionTimestamp" in old["metadata"] and kind != kinds.JOB:
-                problems.append(f"{shown(obj)} is being deleted; deploy when it is gone")
+                problems.append(f"{format_kind_name(obj)} is being deleted; deploy when it is gone")
             elif not (old and kind == CLAIM):
                 try:
-                    await self._try(obj, old, namespace)
+                    await self._dry_run_object(obj, old, namespace)
                 except StatusError as error:
-                    problems.append(f"{shown(obj)}: {error}")
+                    problems.append(f"{format_kind_name(obj)}: {error}")
                     if fence.LIMITS in str(error) and "services.loadbalancers" in str(error):
                         problems.append(_FENCED_PORTS)
-        _refuse(problems)
+        _raise_problems(problems)
 
-    async def _try(self, obj: Object, old: Object | None, namespace: str) -> None:
+    async def _dry_run_object(self, obj: Object, old: Object | None, namespace: str) -> None:
         """Send the create or patch of one stack object to the API server as a dry run."""
         kind, query = _KINDS[obj["kind"]], "?dryRun=All&fieldValidation=Strict"
-        path = kind.path(namespace, key(obj)[1]) + query
+        path = kind.path(namespace, kind_and_name(obj)[1]) + query
         if namespace != self._name or kind == kinds.JOB:  # the name may be taken at present
-            body = json.dumps(obj | {"metadata": {"generateName": f"{key(obj)[1]}-"}}).encode()
+            body = json.dumps(
+                obj | {"metadata": {"generateName": f"{kind_and_name(obj)[1]}-"}}
+            ).encode()
             await self._api.request("POST", kind.path(namespace) + query, body)
         elif old and kind in WORKLOADS:
-            body, how = json.dumps(replacement(obj, old)).encode(), PatchType.STRATEGIC
+            body, how = json.dumps(replacement_patch(obj, old)).encode(), PatchType.STRATEGIC
             await self._api.request("PATCH", path, body, headers={"Content-Type": how})
         else:
             path, body = f"{path}&force=true&fieldManager={_MANAGER}", json.dumps(obj).encode()
             await self._api.request("PATCH", path, body, headers={"Content-Type": PatchType.APPLY})
 
-    async def _rewrite(self, lines: Sequence[str], *, dry_run: bool = False) -> None:
+    async def _write_dns_rewrites(self, lines: Sequence[str], *, dry_run: bool = False) -> None:
         """Write the stack's DNS rewrite `lines` to its key in the ConfigMap `coredns-custom`.
 
         Without lines the key is removed. Other keys are left alone.
         """
         (kind, name), text = _DNS, "".join(f"{line}\n" for line in lines) or None
-        data = {"data": {rewrites_key(self._name): text}}
+        data = {"data": {dns_rewrites_key(self._name): text}}
         query = "?dryRun=All" if dry_run else ""
         try:
             old = await self._get(kind, name, "kube-system")
-            if (old or {}).get("data", {}).get(rewrites_key(self._name)) == text:
+            if (old or {}).get("data", {}).get(dns_rewrites_key(self._name)) == text:
                 return
             if old is None:
                 body = json.dumps({"metadata": {"name": name}, **data}).encode()
@@ -291,30 +302,38 @@ class Deployer:
                     "Use names of letters, digits and `-`, or ask an administrator to deploy"
                 ) from error
 
-    async def _apply(self, obj: Object, old: Object | None) -> None:
-        kind, name = _KINDS[obj["kind"]], key(obj)[1]
-        pods = await find(self._api, [kinds.POD], self._name) if old and kind in WORKLOADS else []
-        if old and kind == kinds.JOB and not runs_on(obj, old, pods):
-            await self._delete([old], "deleted")  # it runs again, as with `docker compose up`
+    async def _apply_object(self, obj: Object, old: Object | None) -> None:
+        kind, name = _KINDS[obj["kind"]], kind_and_name(obj)[1]
+        pods = (
+            await list_stack_objects(self._api, [kinds.POD], self._name)
+            if old and kind in WORKLOADS
+            else []
+        )
+        if old and kind == kinds.JOB and not keeps_running_job(obj, old, pods):
+            await self._delete_and_wait(
+                [old], "deleted"
+            )  # it runs again, as with `docker compose up`
             old = None
-        elif old and kind in WORKLOADS and not failure(obj, old | {"status": {}}):
+        elif old and kind in WORKLOADS and not permanent_failure_reason(obj, old | {"status": {}}):
             # Its template stays. A new pod tries at once, and shows no failure of an earlier deploy.
-            for pod in given_up(old, pods):
+            for pod in failing_pods(old, pods):
                 with suppress(NotFoundError, ConflictError):
                     uid = pod["metadata"]["uid"]
-                    await self._api.delete(kinds.POD, key(pod)[1], self._name, uid=uid)
+                    await self._api.delete(kinds.POD, kind_and_name(pod)[1], self._name, uid=uid)
         if old and kind in (CLAIM, kinds.JOB):  # a claim's owner may have enlarged it
             new = old
         elif old and kind in WORKLOADS:
-            body, how = json.dumps(replacement(obj, old)).encode(), PatchType.STRATEGIC
+            body, how = json.dumps(replacement_patch(obj, old)).encode(), PatchType.STRATEGIC
             new = json.loads(await self._api.patch(kind, name, body, self._name, patch_type=how))
         else:
             body = json.dumps(obj).encode()
             new = json.loads(await self._api.apply(kind, name, body, self._name, manager=_MANAGER))
         same = old and old.get("spec") == new.get("spec")
-        self._say(f"{shown(obj)} {'unchanged' if same else 'configured' if old else 'created'}")
+        self._say(
+            f"{format_kind_name(obj)} {'unchanged' if same else 'configured' if old else 'created'}"
+        )
 
-    async def _delete(self, objects: Sequence[Object], word: str) -> None:
+    async def _delete_and_wait(self, objects: Sequence[Object], word: str) -> None:
         """Delete `objects` by uid, and wait until they and their pods are gone.
 
         `word` is printed after each object's name: "deleted" or "pruned".
@@ -323,22 +342,24 @@ class Deployer:
             kind, uid = _KINDS[obj["kind"]], obj["metadata"]["uid"]
             how = "Foreground" if kind in WORKLOADS else ""
             with suppress(NotFoundError, ConflictError):
-                await self._api.delete(kind, key(obj)[1], self._name, uid=uid, propagation=how)
-                self._say(f"{shown(obj)} {word}")
+                await self._api.delete(
+                    kind, kind_and_name(obj)[1], self._name, uid=uid, propagation=how
+                )
+                self._say(f"{format_kind_name(obj)} {word}")
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         for obj in objects:
-            while now := await self._get(_KINDS[obj["kind"]], key(obj)[1]):
+            while now := await self._get(_KINDS[obj["kind"]], kind_and_name(obj)[1]):
                 if now["metadata"]["uid"] != obj["metadata"]["uid"]:
                     break
                 if asyncio.get_running_loop().time() > deadline:
-                    raise self._stuck(obj, f"it is not gone after {self._timeout_s:g} s")
+                    raise self._stuck_error(obj, f"it is not gone after {self._timeout_s:g} s")
                 await asyncio.sleep(_POLL_S)
 
-    async def _start(
+    async def _roll_out_workloads(
         self, stack: Stack, old: dict[tuple[str, str], Object], *, detach: bool
     ) -> None:
-        pending, wait = [*stack.workloads], Wait()
-        applied: list[Workload] = []
+        pending, wait = [*stack.workloads], DeployWaiter()
+        applied: list[StackWorkload] = []
         balancers = [
             obj
             for obj in stack.objects.values()
@@ -348,20 +369,24 @@ class Deployer:
         deadline = now() + self._timeout_s
         while True:
             for workload in [*pending]:
-                if wait.fulfils(workload.needs):
-                    await self._apply(workload.object, old.get(key(workload.object)))
+                if wait.dependencies_met(workload.needs):
+                    await self._apply_object(
+                        workload.object, old.get(kind_and_name(workload.object))
+                    )
                     pending.remove(workload)
                     applied.append(workload)
                     deadline = now() + self._timeout_s
             if detach and not pending:
                 return
-            seen = await self._look(deadline)
-            for line in wait.look(now(), applied, [] if pending else balancers, seen):
+            seen = await self._read_snapshot(deadline)
+            for line in wait.update_from_snapshot(
+                now(), applied, [] if pending else balancers, seen
+            ):
                 self._say(line)
             rest = f"; not applied yet: {', '.join(it.name for it in pending)}" if pending else ""
             if found := wait.failure:
-                undone = await self._give_up(found, old.get(key(found.object)))
-                raise self._stuck(
+                undone = await self._abort_rollout(found, old.get(kind_and_name(found.object)))
+                raise self._stuck_error(
                     found.object, f"not ready and given up: {found.why}{undone}{rest}"
                 )
             if wait.settled and not pending:
@@ -369,39 +394,43 @@ class Deployer:
             if wait.late and now() > deadline:
                 why = f": {wait.late[0].why}" if wait.late[0].why else ""
                 text = f"not ready after {self._timeout_s:g} s{why}{rest}"
-                raise self._stuck(wait.late[0].object, text)
-            if not any(wait.fulfils(it.needs) for it in pending):
+                raise self._stuck_error(wait.late[0].object, text)
+            if not any(wait.dependencies_met(it.needs) for it in pending):
                 await asyncio.sleep(_POLL_S)
 
-    async def _look(self, deadline: float) -> Seen:
+    async def _read_snapshot(self, deadline: float) -> StackSnapshot:
         while True:
             try:
-                objects = await find(self._api, (*WORKLOADS, kinds.SERVICE), self._name)
-                pods = await find(self._api, [kinds.POD], self._name)
+                objects = await list_stack_objects(
+                    self._api, (*WORKLOADS, kinds.SERVICE), self._name
+                )
+                pods = await list_stack_objects(self._api, [kinds.POD], self._name)
                 events: list[Object] = []
                 with suppress(ForbiddenError):
                     events = await self._list(kinds.EVENT, self._name)
-                return Seen({key(obj): obj for obj in objects}, pods, events)
+                return StackSnapshot({kind_and_name(obj): obj for obj in objects}, pods, events)
             except UnavailableError:  # a master may restart meanwhile
                 if asyncio.get_running_loop().time() > deadline:
                     raise
                 await asyncio.sleep(_POLL_S)
 
-    async def _give_up(self, found: Failure, old: Object | None) -> str:
+    async def _abort_rollout(self, found: DeployFailure, old: Object | None) -> str:
         """Roll back a failed Deployment, or scale it to 0 if nodes reject its pods.
 
         Return a clause for the error message that says what was done, or "".
         """
-        desired, name = found.object, key(found.object)[1]
+        desired, name = found.object, kind_and_name(found.object)[1]
         if desired["kind"] != kinds.DEPLOYMENT.kind:
             return ""
         actual = await self._get(kinds.DEPLOYMENT, name)
-        if actual is None or failure(desired, actual):
+        if actual is None or permanent_failure_reason(desired, actual):
             return ""
         if ROLLBACK in actual["metadata"].get("annotations", {}) and old:
             return await self._roll_back(actual)
         if found.rejected and not actual.get("status", {}).get("availableReplicas"):
-            await self._set(actual, replicas=0)  # or its ReplicaSet would make pods without end
+            await self._patch_deployment_spec(
+                actual, replicas=0
+            )  # or its ReplicaSet would make pods without end
             return "; it is scaled to 0"
         return ""
 
@@ -411,27 +440,31 @@ class Deployer:
         The deadline might otherwise never pass: each start of a crashing container counts as
         progress. Return a clause for the error message that gives the outcome.
         """
-        spec, name = actual["spec"], key(actual)[1]
-        sets = await find(self._api, [kinds.REPLICA_SET], self._name)
+        spec, name = actual["spec"], kind_and_name(actual)[1]
+        sets = await list_stack_objects(self._api, [kinds.REPLICA_SET], self._name)
         if not can_roll_back(actual, sets):
             return "; there is no complete revision to roll back to"
         shortest_s = spec.get("minReadySeconds", 0) + 1
-        await self._set(actual, progressDeadlineSeconds=shortest_s)
+        await self._patch_deployment_spec(actual, progressDeadlineSeconds=shortest_s)
         deadline = asyncio.get_running_loop().time() + shortest_s + _ROLLBACK_S
         while asyncio.get_running_loop().time() < deadline:
             now = await self._get(kinds.DEPLOYMENT, name)
             if now is None or now["spec"]["template"] != spec["template"]:
-                await self._set(actual, progressDeadlineSeconds=spec["progressDeadlineSeconds"])
+                await self._patch_deployment_spec(
+                    actual, progressDeadlineSeconds=spec["progressDeadlineSeconds"]
+                )
                 return "; it was rolled back"
             await asyncio.sleep(_POLL_S)
         return "; its rollback is still pending"
 
-    async def _set(self, deployment: Object, **fields: int) -> None:
+    async def _patch_deployment_spec(self, deployment: Object, **fields: int) -> None:
         body = json.dumps({"metadata": {"uid": deployment["metadata"]["uid"]}, "spec": fields})
         with suppress(NotFoundError, ConflictError):
-            await self._api.patch(kinds.DEPLOYMENT, key(deployment)[1], body.encode(), self._name)
+            await self._api.patch(
+                kinds.DEPLOYMENT, kind_and_name(deployment)[1], body.encode(), self._name
+            )
 
-    def _stuck(self, obj: Object, why: str) -> ConfigError:
+    def _stuck_error(self, obj: Object, why: str) -> ConfigError:
         return ConfigError(
-            f"{shown(obj)}: {printable(why)}\nSee: wherry why -n {self._name} {shown(obj)}"
+            f"{format_kind_name(obj)}: {escape_unprintable(why)}\nSee: wherry why -n {self._name} {format_kind_name(obj)}"
         )

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from wherry.stack.model import File, Folder, Local, Missing, Outside, Unusable
+from wherry.stack.model import Local, LocalFile, LocalFolder, MissingPath, OutsidePath, UnusablePath
 
 MAX_BYTES: Final = 1_000_000
 """The most bytes that are copied from one path, since a ConfigMap holds 1 MiB."""
@@ -21,62 +21,62 @@ class _UnusableError(Exception):
     """A local file or folder cannot be uploaded to the cluster; the message says why."""
 
 
-class Readable:
+class ReadablePaths:
     """The local paths that a Compose file may have read: the project's folder, and `allowed`.
 
     The project's folder is excluded if it contains the home directory.
     """
 
     def __init__(self, directory: Path, home: Path, allowed: Iterable[Path] = ()) -> None:
-        self._roots = [_real(path) for path in allowed]
-        if not _real(home).is_relative_to(_real(directory)):
-            self._roots.append(_real(directory))
+        self._roots = [_real_path(path) for path in allowed]
+        if not _real_path(home).is_relative_to(_real_path(directory)):
+            self._roots.append(_real_path(directory))
         self._directory = directory
 
     def __contains__(self, path: Path) -> bool:
-        return any(_real(path).is_relative_to(root) for root in self._roots)
+        return any(_real_path(path).is_relative_to(root) for root in self._roots)
 
     def read(self, path: Path) -> Local:
-        """Return the `File` or `Folder` at a local path, or `Missing`, `Outside` or `Unusable`."""
+        """Return the `LocalFile` or `LocalFolder` at a local path, or `MissingPath`, `OutsidePath` or `UnusablePath`."""
         if path not in self and not path.is_relative_to(self._directory):
-            return Outside()
+            return OutsidePath()
         if not os.path.lexists(path):
-            return Missing()
+            return MissingPath()
         try:
-            return self._content(path)
+            return self._read_content(path)
         except OSError as error:
-            return Unusable(f"cannot be read: {error.filename}: {error.strerror}")
+            return UnusablePath(f"cannot be read: {error.filename}: {error.strerror}")
         except _UnusableError as error:
-            return Unusable(str(error))
+            return UnusablePath(str(error))
 
-    def _content(self, path: Path) -> File | Folder:
-        files: dict[str, File] = {}
+    def _read_content(self, path: Path) -> LocalFile | LocalFolder:
+        files: dict[str, LocalFile] = {}
         room = MAX_BYTES
         for count, found in enumerate(self._walk(path)):
             if count > MAX_ENTRIES:
                 raise _UnusableError(f"has more than {MAX_ENTRIES} entries")
             if not found.is_dir():
-                file = _file(found, room)
+                file = _read_file(found, room)
                 if found == path:
                     return file
                 files[str(found.relative_to(path))] = file
                 room -= len(file.data)
-        return Folder(files)
+        return LocalFolder(files)
 
     def _walk(self, path: Path) -> Iterator[Path]:
         if path not in self:
-            raise _UnusableError(f"is not read without --upload {_real(path)}")
+            raise _UnusableError(f"is not read without --upload {_real_path(path)}")
         yield path
         if path.is_dir():
             for child in sorted(path.iterdir()):
                 yield from self._walk(child)
 
 
-def _real(path: Path) -> Path:
+def _real_path(path: Path) -> Path:
     return Path(os.path.realpath(path))
 
 
-def _file(path: Path, room: int) -> File:
+def _read_file(path: Path, room: int) -> LocalFile:
     mode = path.stat().st_mode
     if not stat.S_ISREG(mode):
         raise _UnusableError(f"cannot be uploaded: {path.name} is not a regular file")
@@ -86,4 +86,4 @@ def _file(path: Path, room: int) -> File:
         data = file.read(room + 1)
     if len(data) > room:
         raise _UnusableError("is larger than the 1 MB that a ConfigMap or Secret holds")
-    return File(data, executable=bool(mode & stat.S_IXUSR))
+    return LocalFile(data, executable=bool(mode & stat.S_IXUSR))

@@ -1,4 +1,4 @@
-"""The input (`Project`) and the output (`Stack`) of the Compose translation. Pure."""
+"""The input (`ComposeProject`) and the output (`Stack`) of the Compose translation. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -23,7 +23,7 @@ COMPLETED: Final = "service_completed_successfully"
 
 
 @dataclass(frozen=True, slots=True)
-class File:
+class LocalFile:
     """A file of the user's machine."""
 
     data: bytes
@@ -31,34 +31,34 @@ class File:
 
 
 @dataclass(frozen=True, slots=True)
-class Folder:
+class LocalFolder:
     """A folder of the user's machine: its files by relative path."""
 
-    files: Mapping[str, File]
+    files: Mapping[str, LocalFile]
 
 
 @dataclass(frozen=True, slots=True)
-class Missing:
+class MissingPath:
     """Nothing exists at a local path that a Compose file names."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outside:
+class OutsidePath:
     """A local path that was not read: it is outside the project's folder and `--upload`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Unusable:
+class UnusablePath:
     """A local path that a Compose file names exists, but cannot be uploaded for `reason`."""
 
     reason: str
 
 
-Local = File | Folder | Missing | Outside | Unusable
+Local = LocalFile | LocalFolder | MissingPath | OutsidePath | UnusablePath
 
 
 @dataclass(frozen=True, slots=True)
-class Project:
+class ComposeProject:
     """A parsed Compose project.
 
     Attributes:
@@ -83,13 +83,13 @@ class Project:
     node_paths: Sequence[str] = ()
     claims: Collection[str] = ()
 
-    def of_node(self, path: str) -> bool:
+    def is_node_path(self, path: str) -> bool:
         """Tell whether `--node` and `--node-path` make the bind mount `path` a hostPath."""
         return bool(self.node) and any(
             PurePosixPath(path).is_relative_to(root) for root in self.node_paths or ["/"]
         )
 
-    def shown(self, path: str) -> str:
+    def format_path(self, path: str) -> str:
         """Format a path for messages: `./data` inside the project's folder, else unchanged."""
         if PurePosixPath(path).is_relative_to(self.directory):
             return f"./{PurePosixPath(path).relative_to(self.directory)}".removesuffix("/.")
@@ -97,7 +97,7 @@ class Project:
 
 
 @dataclass(frozen=True, slots=True)
-class Workload:
+class StackWorkload:
     """The Deployment, DaemonSet or Job of a Compose service.
 
     Attributes:
@@ -121,7 +121,7 @@ class Workload:
         return str(self.object["metadata"]["name"])
 
     @property
-    def pod(self) -> Object:
+    def pod_spec(self) -> Object:
         """Return the `spec` of the workload's pod template."""
         spec: Object = self.object["spec"]["template"]["spec"]
         return spec
@@ -146,7 +146,7 @@ class Stack:
 
     name: str
     objects: dict[tuple[str, str], Object] = field(default_factory=dict)
-    workloads: list[Workload] = field(default_factory=list)
+    workloads: list[StackWorkload] = field(default_factory=list)
     external: set[tuple[str, str]] = field(default_factory=set)
     rewrites: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -154,14 +154,14 @@ class Stack:
     unfilled: dict[str, str] = field(default_factory=dict)
     earlier: dict[str, set[str]] = field(default_factory=dict)
 
-    def new(self, api_version: str, kind: str, name: str, **fields: Any) -> Object:
+    def new_object(self, api_version: str, kind: str, name: str, **fields: Any) -> Object:
         """Return an object with the stack's namespace and label."""
         metadata = {"name": name, "namespace": self.name, "labels": {STACK: self.name}}
         return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
 
     def add(self, api_version: str, kind: str, name: str, **fields: Any) -> None:
         """Add a manifest with the stack's namespace and label to `objects`."""
-        self.objects[kind, name] = self.new(api_version, kind, name, **fields)
+        self.objects[kind, name] = self.new_object(api_version, kind, name, **fields)
 
     def manifests(self) -> list[Object]:
         """Return all objects in the order in which they are applied."""
@@ -170,10 +170,10 @@ class Stack:
         ]
 
 
-class Keys:
+class ComposeMapping:
     """A mapping in the Compose model that records which of its keys the translation has read.
 
-    A key that is never read has no effect, and `unread` reports it. That includes keys that a later
+    A key that is never read has no effect, and `unread_keys` reports it. That includes keys that a later
     version of Compose adds.
     """
 
@@ -182,57 +182,59 @@ class Keys:
         self.path = path
         self._stack = stack
         self._read: set[str] = set()
-        self._children: dict[str, Keys] = {}
+        self._children: dict[str, ComposeMapping] = {}
 
-    def take(self, key: str, default: Any = None) -> Any:
+    def consume(self, key: str, default: Any = None) -> Any:
         """Return the value of `key`, or `default` if it is unset, and mark the key as read."""
         self._read.add(key)
         value = self.values.get(key)
         return default if value is None else value
 
-    def child(self, key: str) -> "Keys":
-        """Return the nested mapping at `key` as `Keys`; it is empty if the key is absent."""
-        return self._child(key, self.take(key))
+    def child(self, key: str) -> "ComposeMapping":
+        """Return the nested mapping at `key` as `ComposeMapping`; it is empty if the key is absent."""
+        return self._child(key, self.consume(key))
 
-    def items(self, key: str) -> list["Keys"]:
-        """Return the list of mappings at `key`, each as `Keys`."""
-        return [self._child(f"{key}[{i}]", item) for i, item in enumerate(self.take(key, ()))]
+    def child_list(self, key: str) -> list["ComposeMapping"]:
+        """Return the list of mappings at `key`, each as `ComposeMapping`."""
+        return [self._child(f"{key}[{i}]", item) for i, item in enumerate(self.consume(key, ()))]
 
-    def named(self, key: str) -> dict[str, "Keys"]:
-        """Return the mappings below `key`, such as `services`, as `Keys` by name."""
+    def named_children(self, key: str) -> dict[str, "ComposeMapping"]:
+        """Return the mappings below `key`, such as `services`, as `ComposeMapping` by name."""
         parent = self.child(key)
         return {name: parent.child(name) for name in parent.values}
 
-    def note(self, key: str, text: str) -> None:
+    def add_note(self, key: str, text: str) -> None:
         """Add a note for the user about how `key` was translated; "" is this mapping itself."""
         self._read.add(key)
-        self._stack.notes.append(f"{self._at(key)}: {text}")
+        self._stack.notes.append(f"{self._key_path(key)}: {text}")
 
-    def refuse(self, key: str, reason: str) -> None:
+    def add_refusal(self, key: str, reason: str) -> None:
         """Record that the stack cannot be deployed because of `key`, with the `reason`."""
-        self._stack.refusals.append(f"{self._at(key)}: {reason}")
+        self._stack.refusals.append(f"{self._key_path(key)}: {reason}")
 
-    def unread(self) -> Iterator[str]:
+    def unread_keys(self) -> Iterator[str]:
         """Yield the dotted paths of the keys that have a value but were never read."""
         for key, value in self.values.items():
             if key not in self._read and value not in (None, {}) and not key.startswith("x-"):
-                yield self._at(key)
+                yield self._key_path(key)
         for child in self._children.values():
-            yield from child.unread()
+            yield from child.unread_keys()
 
-    def _child(self, key: str, values: Mapping[str, Any] | None) -> "Keys":
-        return self._children.setdefault(key, Keys(values, self._at(key), self._stack))
+    def _child(self, key: str, values: Mapping[str, Any] | None) -> "ComposeMapping":
+        return self._children.setdefault(
+            key, ComposeMapping(values, self._key_path(key), self._stack)
+        )
 
-    def _at(self, key: str) -> str:
+    def _key_path(self, key: str) -> str:
         return ".".join(part for part in (self.path, key) if part)
 
 
-def containers(pod: Object) -> list[Object]:
+def service_containers(pod: Object) -> list[Object]:
     """Return a pod spec's sidecars and regular containers: one for each Compose service."""
     sidecars = [it for it in pod.get("initContainers", ()) if "restartPolicy" in it]
     return [*sidecars, *pod["containers"]]
 
 
-def present(**fields: Any) -> Object:
+def non_empty_fields(**fields: Any) -> Object:
     """Return the fields that are neither None nor an empty text, list or mapping."""
     return {key: value for key, value in fields.items() if value not in (None, "", [], {})}

@@ -23,16 +23,16 @@ from typing import Final
 
 from wherry.api import Object
 from wherry.stack.model import (
-    File,
-    Folder,
-    Keys,
+    ComposeMapping,
+    ComposeProject,
     Local,
-    Missing,
-    Outside,
-    Project,
+    LocalFile,
+    LocalFolder,
+    MissingPath,
+    OutsidePath,
     Stack,
-    Unusable,
-    present,
+    UnusablePath,
+    non_empty_fields,
 )
 from wherry.stack.names import digest, hashed_name, object_name
 
@@ -56,12 +56,12 @@ _NO_DOCKER: Final = "remove the mount, or the service if it only manages contain
 _UPLOAD: Final = "is not in the project's folder; --upload PATH allows reading it"
 
 
-def is_of_system(path: str) -> bool:
+def is_system_path(path: str) -> bool:
     """Tell whether a path belongs to the operating system, so that every node has its own."""
     return _SYSTEM.fullmatch(path) is not None
 
 
-def volume_claims(project: Project) -> dict[str, str]:
+def volume_claims(project: ComposeProject) -> dict[str, str]:
     """Return the PersistentVolumeClaim name for each key of the Compose file's `volumes`.
 
     In the stack `blog`, Docker calls the volume of the key `db` `blog_db`. Another key with
@@ -81,7 +81,7 @@ def volume_claims(project: Project) -> dict[str, str]:
     return claims
 
 
-class Mounts:
+class MountTranslator:
     """Translates a Compose service's mounts to pod volumes, and adds their objects to the stack.
 
     Attributes:
@@ -92,7 +92,9 @@ class Mounts:
         pinned: The pod needs the node of `--node`.
     """
 
-    def __init__(self, project: Project, top: Keys, stack: Stack, *, single: bool) -> None:
+    def __init__(
+        self, project: ComposeProject, top: ComposeMapping, stack: Stack, *, single: bool
+    ) -> None:
         self.volumes: dict[str, Object] = {}
         self.mounts: dict[str, Object] = {}
         self.init_containers: dict[str, Object] = {}
@@ -102,70 +104,80 @@ class Mounts:
         self.writes = self.pinned = False
         self._project, self._top, self._stack, self._single = project, top, stack, single
 
-    def read(self, service: Keys, name: str) -> None:
+    def translate_service(self, service: ComposeMapping, name: str) -> None:
         """Translate a Compose service's volumes, tmpfs, shm_size, devices, secrets and configs."""
-        for entry in service.items("volumes"):
-            match entry.take("type"):
+        for entry in service.child_list("volumes"):
+            match entry.consume("type"):
                 case "bind":
-                    entry.child("bind").take("create_host_path")
-                    self._bind(entry, entry.take("source"))
+                    entry.child("bind").consume("create_host_path")
+                    self._translate_bind_mount(entry, entry.consume("source"))
                 case "volume":
-                    self._volume(entry, name)
+                    self._mount_compose_volume(entry, name)
                 case "tmpfs":
-                    self._memory(entry.take("target"), entry.child("tmpfs").take("size"))
+                    self._mount_memory_volume(
+                        entry.consume("target"), entry.child("tmpfs").consume("size")
+                    )
                 case other:
-                    entry.refuse("type", f"{other} is not supported")
-        for text in service.take("tmpfs", ()):
-            self._tmpfs(service, text)
-        if size_bytes := service.take("shm_size"):
-            self._memory("/dev/shm", size_bytes)  # noqa: S108
-        for device in service.items("devices"):
-            self._device(device, service)
-        for entry in service.items("secrets"):
-            self._granted(entry, "secrets", "Secret", "/run/secrets")
-        for entry in service.items("configs"):
-            self._granted(entry, "configs", "ConfigMap", "/")
+                    entry.add_refusal("type", f"{other} is not supported")
+        for text in service.consume("tmpfs", ()):
+            self._mount_tmpfs(service, text)
+        if size_bytes := service.consume("shm_size"):
+            self._mount_memory_volume("/dev/shm", size_bytes)  # noqa: S108
+        for device in service.child_list("devices"):
+            self._mount_device(device, service)
+        for entry in service.child_list("secrets"):
+            self._mount_secret_or_config(entry, "secrets", "Secret", "/run/secrets")
+        for entry in service.child_list("configs"):
+            self._mount_secret_or_config(entry, "configs", "ConfigMap", "/")
 
-    def _device(self, device: Keys, service: Keys) -> None:
+    def _mount_device(self, device: ComposeMapping, service: ComposeMapping) -> None:
         if not service.values.get("privileged"):
-            device.refuse("", "a pod can open a node's device only with `privileged: true`")
-        device.take("permissions")
-        self._host_path(device, device.take("source"))
+            device.add_refusal("", "a pod can open a node's device only with `privileged: true`")
+        device.consume("permissions")
+        self._mount_host_path(device, device.consume("source"))
 
-    def _add(self, source: Object) -> str:
+    def _add_volume(self, source: Object) -> str:
         name = f"v-{digest(source)}"
         self.volumes[name] = {"name": name, **source}
         return name
 
-    def _mount(self, target: str, source: Object, sub_path: str = "", *, read_only: bool) -> None:
-        self.mounts[target] = present(
-            name=self._add(source), mountPath=target, subPath=sub_path, readOnly=read_only or None
+    def _add_mount(
+        self, target: str, source: Object, sub_path: str = "", *, read_only: bool
+    ) -> None:
+        self.mounts[target] = non_empty_fields(
+            name=self._add_volume(source),
+            mountPath=target,
+            subPath=sub_path,
+            readOnly=read_only or None,
         )
 
-    def _store(self, entry: Keys, source: Object, sub_path: str = "") -> None:
-        read_only = bool(entry.take("read_only"))
+    def _mount_storage(self, entry: ComposeMapping, source: Object, sub_path: str = "") -> None:
+        read_only = bool(entry.consume("read_only"))
         self.writes |= not read_only
-        self._mount(entry.take("target"), source, sub_path, read_only=read_only)
+        self._add_mount(entry.consume("target"), source, sub_path, read_only=read_only)
 
-    def _memory(self, target: str, size_bytes: str | int | None) -> None:
+    def _mount_memory_volume(self, target: str, size_bytes: str | int | None) -> None:
         name = f"v-{digest(target)}"
         limit = str(size_bytes) if size_bytes else None
-        self.volumes[name] = {"name": name, "emptyDir": present(medium="Memory", sizeLimit=limit)}
+        self.volumes[name] = {
+            "name": name,
+            "emptyDir": non_empty_fields(medium="Memory", sizeLimit=limit),
+        }
         self.mounts[target] = {"name": name, "mountPath": target}
 
-    def _tmpfs(self, service: Keys, text: str) -> None:
+    def _mount_tmpfs(self, service: ComposeMapping, text: str) -> None:
         target, _, options = text.partition(":")
         size = re.search(r"\bsize=(\d+)([kmg]?)b?(,|$)", options.lower())
-        self._memory(target, int(size[1]) * _UNITS[size[2]] if size else None)
+        self._mount_memory_volume(target, int(size[1]) * _UNITS[size[2]] if size else None)
         others = [option for option in options.split(",") if option not in ("", "rw")]
         if others := [option for option in others if not (size and option.startswith("size="))]:
-            service.note("tmpfs", f"{','.join(others)} of {target} has no effect")
+            service.add_note("tmpfs", f"{','.join(others)} of {target} has no effect")
 
-    def _claim(self, entry: Keys, name: str, remedy: str) -> Object:
+    def _claim_source(self, entry: ComposeMapping, name: str, remedy: str) -> Object:
         self.claims.add(name)
-        if entry.take("read_only"):
+        if entry.consume("read_only"):
             self.unfilled[name] = (
-                f"{entry.path}: {entry.take('target')} would stay empty, because it is a new "
+                f"{entry.path}: {entry.consume('target')} would stay empty, because it is a new "
                 f"PVC that no service can write to; {remedy}"
             )
         else:
@@ -175,99 +187,101 @@ class Mounts:
         self._stack.add("v1", "PersistentVolumeClaim", name, spec=spec)
         return {"persistentVolumeClaim": {"claimName": name}}
 
-    def _volume(self, entry: Keys, service: str) -> None:
-        source, target = entry.take("source"), entry.take("target")
-        entry.child("volume").take("nocopy")
-        sub_path = entry.child("volume").take("subpath", "")
+    def _mount_compose_volume(self, entry: ComposeMapping, service: str) -> None:
+        source, target = entry.consume("source"), entry.consume("target")
+        entry.child("volume").consume("nocopy")
+        sub_path = entry.child("volume").consume("subpath", "")
         if not source and not self._single:
             name = f"v-{digest(target)}"
             self.volumes[name] = {"name": name, "emptyDir": {}}
             self.mounts[target] = {"name": name, "mountPath": target}
-            entry.note("", f"{target} is a folder of each pod, and is deleted with it")
+            entry.add_note("", f"{target} is a folder of each pod, and is deleted with it")
             return
         if not source:
             name = hashed_name(f"{service}{target}", [service, target])
-            entry.note("", f"{target} is the PVC {name}")
-            self._store(entry, self._claim(entry, name, "remove the mount"))
+            entry.add_note("", f"{target} is the PVC {name}")
+            self._mount_storage(entry, self._claim_source(entry, name, "remove the mount"))
             return
         volume = self._top.child("volumes").child(source)
-        given, options = volume.take("name", source), volume.take("driver_opts", {})
+        given, options = volume.consume("name", source), volume.consume("driver_opts", {})
         name = volume_claims(self._project)[source]
         flags = dict(flag.partition("=")[::2] for flag in options.get("o", "").split(","))
-        if volume.take("external"):
+        if volume.consume("external"):
             self._stack.external.add(("PersistentVolumeClaim", name))
-            entry.note("", f"{source} is the existing PVC {name}")
-            self._store(entry, {"persistentVolumeClaim": {"claimName": name}}, sub_path)
-        elif volume.take("driver", "local") != "local":
-            volume.refuse("driver", "create a PVC of that storage, and set `external: true`")
+            entry.add_note("", f"{source} is the existing PVC {name}")
+            self._mount_storage(entry, {"persistentVolumeClaim": {"claimName": name}}, sub_path)
+        elif volume.consume("driver", "local") != "local":
+            volume.add_refusal("driver", "create a PVC of that storage, and set `external: true`")
         elif not options:
-            entry.note("", f"{source} is the PVC {name}")
+            entry.add_note("", f"{source} is the PVC {name}")
             remedy = (
                 f"create and fill the PVC {name}, and set `external: true` and `name: {name}`. "
-                f"`{self._import(name, 'FOLDER')} --create` creates and fills it"
+                f"`{self._import_command(name, 'FOLDER')} --create` creates and fills it"
             )
-            self._store(entry, self._claim(entry, name, remedy), sub_path)
+            self._mount_storage(entry, self._claim_source(entry, name, remedy), sub_path)
             self._stack.earlier.setdefault(name, set()).add(object_name(given))
         elif "bind" in flags and "device" in options:
-            self._host_path(entry, str(PurePosixPath(options["device"], sub_path)))
+            self._mount_host_path(entry, str(PurePosixPath(options["device"], sub_path)))
         elif options.get("type") in ("nfs", "nfs4") and "device" in options:
             server, _, path = options["device"].rpartition(":")
             server = flags.pop("addr", server)
             if others := sorted(flags.keys() - {"", "rw", "ro"}):
-                volume.note("driver_opts", f"{','.join(others)} has no effect")
-            entry.note("", f"{source} is the NFS export {server}:{path}")
+                volume.add_note("driver_opts", f"{','.join(others)} has no effect")
+            entry.add_note("", f"{source} is the NFS export {server}:{path}")
             share = {"server": server, "path": path, "readOnly": "ro" in flags}
-            self._store(entry, {"nfs": share}, sub_path)
+            self._mount_storage(entry, {"nfs": share}, sub_path)
         else:
-            volume.refuse("driver_opts", "only NFS and `o: bind` are supported")
+            volume.add_refusal("driver_opts", "only NFS and `o: bind` are supported")
 
-    def _host_path(self, entry: Keys, path: str, kind: str = "") -> None:
+    def _mount_host_path(self, entry: ComposeMapping, path: str, kind: str = "") -> None:
         if PurePosixPath(path).name in _SOCKETS:
-            entry.refuse(
+            entry.add_refusal(
                 "", f"{path} is Docker's socket, and nodes run no Docker daemon; {_NO_DOCKER}"
             )
-        node = self._project.node if self._project.of_node(path) else ""
+        node = self._project.node if self._project.is_node_path(path) else ""
         self.pinned |= bool(node)
-        how = "read" if entry.take("read_only") else "read and write"
+        how = "read" if entry.consume("read_only") else "read and write"
         where = f"the node {node}" if node else "its node"
         must = ", where the file must exist" if kind == "File" else ""
-        entry.note("", f"the container can {how} {path} of {where}{must}")
-        self._store(entry, {"hostPath": present(path=path, type=kind)})
+        entry.add_note("", f"the container can {how} {path} of {where}{must}")
+        self._mount_storage(entry, {"hostPath": non_empty_fields(path=path, type=kind)})
 
-    def _bind(self, entry: Keys, path: str) -> None:
+    def _translate_bind_mount(self, entry: ComposeMapping, path: str) -> None:
         project = self._project
-        local = project.local.get(path, Outside())
+        local = project.local.get(path, OutsidePath())
         if path == "/etc/timezone":  # Debian 13 and others have no such file
-            entry.take("target")
-            entry.take("read_only")
-            entry.note("", "/etc/timezone is left out; set the variable TZ")
-        elif PurePosixPath(path).name in _SOCKETS or self._of_system(path):
-            self._host_path(entry, path)
-        elif isinstance(local, Outside) and _FILE_NAME.fullmatch(path):
-            self._host_path(entry, path, "Socket" if path.endswith(".sock") else "File")
-        elif project.of_node(path):
-            self._host_path(entry, path)
-        elif isinstance(local, Unusable):
-            entry.refuse("", f"{project.shown(path)} {local.reason}; {self._from_node(path)}")
-        elif isinstance(local, Missing) and _FILE_NAME.fullmatch(path):
-            entry.refuse("", f"the file {project.shown(path)} does not exist; create it")
-        elif isinstance(local, File) or (_files(local) and not self._shared_root(path)):
-            self._copy(entry, path, local)
+            entry.consume("target")
+            entry.consume("read_only")
+            entry.add_note("", "/etc/timezone is left out; set the variable TZ")
+        elif PurePosixPath(path).name in _SOCKETS or self._is_system_mount(path):
+            self._mount_host_path(entry, path)
+        elif isinstance(local, OutsidePath) and _FILE_NAME.fullmatch(path):
+            self._mount_host_path(entry, path, "Socket" if path.endswith(".sock") else "File")
+        elif project.is_node_path(path):
+            self._mount_host_path(entry, path)
+        elif isinstance(local, UnusablePath):
+            entry.add_refusal(
+                "", f"{project.format_path(path)} {local.reason}; {self._node_path_advice(path)}"
+            )
+        elif isinstance(local, MissingPath) and _FILE_NAME.fullmatch(path):
+            entry.add_refusal("", f"the file {project.format_path(path)} does not exist; create it")
+        elif isinstance(local, LocalFile) or (_folder_files(local) and not self._shared_root(path)):
+            self._mount_uploaded_copy(entry, path, local)
         else:
-            self._folder(entry, path)
+            self._mount_folder_as_pvc(entry, path)
 
-    def _from_node(self, path: str) -> str:
-        flags = f"--node NODE --node-path {shlex.quote(self._project.shown(path))}"
+    def _node_path_advice(self, path: str) -> str:
+        flags = f"--node NODE --node-path {shlex.quote(self._project.format_path(path))}"
         return f"`{flags}` mounts {path} of a node"
 
-    def _import(self, claim: str, folder: str) -> str:
+    def _import_command(self, claim: str, folder: str) -> str:
         return f"wherry volume import -n {self._project.name} {claim} {shlex.quote(folder)}"
 
-    def _outside(self, path: str) -> bool:
-        return isinstance(self._project.local.get(path, Outside()), Outside)
+    def _is_outside_project(self, path: str) -> bool:
+        return isinstance(self._project.local.get(path, OutsidePath()), OutsidePath)
 
-    def _of_system(self, path: str) -> bool:
-        return self._outside(path) and is_of_system(path)
+    def _is_system_mount(self, path: str) -> bool:
+        return self._is_outside_project(path) and is_system_path(path)
 
     def _shared_root(self, path: str) -> str:
         """Return the outermost bind-mounted data folder that contains `path`, or "".
@@ -284,43 +298,48 @@ class Mounts:
         roots: list[str] = [
             source
             for mount in binds
-            if self._outside(source := mount["source"]) == self._outside(path)
-            and not self._of_system(source)
-            and not self._project.of_node(source)
-            and not (mount.get("read_only") and _files(self._project.local.get(source, Outside())))
+            if self._is_outside_project(source := mount["source"]) == self._is_outside_project(path)
+            and not self._is_system_mount(source)
+            and not self._project.is_node_path(source)
+            and not (
+                mount.get("read_only")
+                and _folder_files(self._project.local.get(source, OutsidePath()))
+            )
         ]
         return min(roots, key=len, default="")
 
-    def _copy(self, entry: Keys, path: str, local: Local) -> None:
+    def _mount_uploaded_copy(self, entry: ComposeMapping, path: str, local: Local) -> None:
         name = PurePosixPath(path).name
-        files = {"file": local} if isinstance(local, File) else _files(local)
-        source = self._upload("ConfigMap", name, files)
-        what = _size(files) if isinstance(local, File) else _listing(files)
-        how = "" if entry.take("read_only") else "; the container cannot change it"
-        entry.note("", f"uploads {self._project.shown(path)} ({what}) to a ConfigMap{how}")
-        sub_path = "file" if isinstance(local, File) else ""
-        self._mount(entry.take("target"), source, sub_path, read_only=True)
+        files = {"file": local} if isinstance(local, LocalFile) else _folder_files(local)
+        source = self._add_files_object("ConfigMap", name, files)
+        what = _format_size(files) if isinstance(local, LocalFile) else _format_listing(files)
+        how = "" if entry.consume("read_only") else "; the container cannot change it"
+        entry.add_note(
+            "", f"uploads {self._project.format_path(path)} ({what}) to a ConfigMap{how}"
+        )
+        sub_path = "file" if isinstance(local, LocalFile) else ""
+        self._add_mount(entry.consume("target"), source, sub_path, read_only=True)
 
-    def _folder(self, entry: Keys, path: str) -> None:
+    def _mount_folder_as_pvc(self, entry: ComposeMapping, path: str) -> None:
         """Turn the bind mount of a folder into a PersistentVolumeClaim, and mount that.
 
         The claim's name does not depend on where the project's folder is.
         """
         root = self._shared_root(path) or path
-        shown, local = self._project.shown(root), self._project.local.get(root, Outside())
-        name = self._folder_claim(root)
+        shown, local = self._project.format_path(root), self._project.local.get(root, OutsidePath())
+        name = self._folder_claim_name(root)
         remedy = (
-            f"remove the mount, or {self._from_node(path)}. Or copy the folder with "
-            f"`{self._import('CLAIM', shown)} --create`, and mount that PVC as a volume with "
+            f"remove the mount, or {self._node_path_advice(path)}. Or copy the folder with "
+            f"`{self._import_command('CLAIM', shown)} --create`, and mount that PVC as a volume with "
             "`external: true`"
         )
-        claim = self._claim(entry, name, remedy)
+        claim = self._claim_source(entry, name, remedy)
         around = [path, *map(str, PurePosixPath(path).parents)]
-        self._stack.earlier.setdefault(name, set()).update(map(self._folder_claim, around))
+        self._stack.earlier.setdefault(name, set()).update(map(self._folder_claim_name, around))
         inner = "" if path == root else str(PurePosixPath(path).relative_to(root))
-        text = f"{self._project.shown(path)} is {(f'{inner} in ' if inner else '')}the PVC {name}"
-        if files := _files(local):
-            source = self._upload("ConfigMap", PurePosixPath(root).name, files)
+        text = f"{self._project.format_path(path)} is {(f'{inner} in ' if inner else '')}the PVC {name}"
+        if files := _folder_files(local):
+            source = self._add_files_object("ConfigMap", PurePosixPath(root).name, files)
             self.filled.add(name)
             self.init_containers[name] = {
                 "name": f"fill-{name}",
@@ -328,78 +347,92 @@ class Mounts:
                 "imagePullPolicy": "IfNotPresent",
                 "command": ["sh", "-c", _COPY],
                 "volumeMounts": [
-                    {"name": self._add(source), "mountPath": "/from"},
-                    {"name": self._add(claim), "mountPath": "/to"},
+                    {"name": self._add_volume(source), "mountPath": "/from"},
+                    {"name": self._add_volume(claim), "mountPath": "/to"},
                 ],
             }
             text += (
-                f"; uploads {shown} ({_listing(files)}) to fill it once."
+                f"; uploads {shown} ({_format_listing(files)}) to fill it once."
                 " With :ro, each deploy would update the files"
             )
         else:
             text += ", which starts empty"
-            if isinstance(local, Outside | Unusable):
-                text += f"; `{self._import(name, shown)} --replace` copies existing files in"
-        entry.note("", text)
-        self._store(entry, claim, inner)
+            if isinstance(local, OutsidePath | UnusablePath):
+                text += (
+                    f"; `{self._import_command(name, shown)} --replace` copies existing files in"
+                )
+        entry.add_note("", text)
+        self._mount_storage(entry, claim, inner)
 
-    def _folder_claim(self, path: str) -> str:
-        shown = self._project.shown(path)
+    def _folder_claim_name(self, path: str) -> str:
+        shown = self._project.format_path(path)
         return hashed_name("-".join(PurePosixPath(shown).parts[-2:]), shown)
 
-    def _granted(self, entry: Keys, section: str, kind: str, folder: str) -> None:
+    def _mount_secret_or_config(
+        self, entry: ComposeMapping, section: str, kind: str, folder: str
+    ) -> None:
         """Mount a Compose secret or config as one file, from a Secret or ConfigMap (`kind`)."""
-        name = entry.take("source")
+        name = entry.consume("source")
         definition = self._top.child(section).child(name)
-        target = str(PurePosixPath(folder, entry.take("target", name)))
-        mode = entry.take("mode", 0o444)
+        target = str(PurePosixPath(folder, entry.consume("target", name)))
+        mode = entry.consume("mode", 0o444)
         mode = int(mode, 8) if isinstance(mode, str) else mode
         if not mode & 0o004 and (entry.values.get("uid", "0"), entry.values.get("gid", "0")) != (
             "0",
             "0",
         ):
-            entry.note(
+            entry.add_note(
                 "mode", "root owns the file, so it is readable by all users of the container"
             )
             mode |= 0o444
-        given = definition.take("name", name)
-        if definition.take("external"):
+        given = definition.consume("name", name)
+        if definition.consume("external"):
             self._stack.external.add((kind, object_name(given)))
-            entry.note("", f"{name} is the key {given} of the existing {kind} {object_name(given)}")
+            entry.add_note(
+                "", f"{name} is the key {given} of the existing {kind} {object_name(given)}"
+            )
             items = [{"key": given, "path": "file", "mode": mode}]
-            source = _source(kind, object_name(given), items)
+            source = _volume_source(kind, object_name(given), items)
         else:
-            source = self._upload(kind, name, {"file": self._content(definition, kind)}, mode)
-        self._mount(target, source, "file", read_only=True)
+            source = self._add_files_object(
+                kind, name, {"file": self._definition_content(definition, kind)}, mode
+            )
+        self._add_mount(target, source, "file", read_only=True)
 
-    def _content(self, definition: Keys, kind: str) -> File:
-        if path := definition.take("file"):
-            shown = self._project.shown(path)
-            match self._project.local.get(path, Outside()):
-                case File() as file:
-                    definition.note("file", f"uploads {shown} ({_size({'': file})}) to a {kind}")
+    def _definition_content(self, definition: ComposeMapping, kind: str) -> LocalFile:
+        if path := definition.consume("file"):
+            shown = self._project.format_path(path)
+            match self._project.local.get(path, OutsidePath()):
+                case LocalFile() as file:
+                    definition.add_note(
+                        "file", f"uploads {shown} ({_format_size({'': file})}) to a {kind}"
+                    )
                     return file
-                case Outside():
-                    definition.refuse("file", f"{shown} {_UPLOAD}")
-                case Unusable(reason):
-                    definition.refuse("file", f"{shown} {reason}")
+                case OutsidePath():
+                    definition.add_refusal("file", f"{shown} {_UPLOAD}")
+                case UnusablePath(reason):
+                    definition.add_refusal("file", f"{shown} {reason}")
                 case _:
-                    definition.refuse("file", f"the file {shown} does not exist")
-        elif variable := definition.take("environment"):
+                    definition.add_refusal("file", f"the file {shown} does not exist")
+        elif variable := definition.consume("environment"):
             if variable not in self._project.variables:
-                definition.refuse("environment", f"the variable {variable} is not set")
-            definition.note("environment", f"uploads the variable {variable} to a {kind}")
-            return File(self._project.variables.get(variable, "").encode(errors="surrogateescape"))
-        return File(definition.take("content", "").encode())
+                definition.add_refusal("environment", f"the variable {variable} is not set")
+            definition.add_note("environment", f"uploads the variable {variable} to a {kind}")
+            return LocalFile(
+                self._project.variables.get(variable, "").encode(errors="surrogateescape")
+            )
+        return LocalFile(definition.consume("content", "").encode())
 
-    def _upload(self, kind: str, name: str, files: Mapping[str, File], mode: int = 0) -> Object:
+    def _add_files_object(
+        self, kind: str, name: str, files: Mapping[str, LocalFile], mode: int = 0
+    ) -> Object:
         """Add a ConfigMap or Secret with `files` to the stack; return its volume source."""
         content: dict[str, dict[str, str]] = {}
         items = []
         for index, (path, file) in enumerate(sorted(files.items())):
             key = re.sub(r"[^-\w.]", "_", path, flags=re.ASCII)[-200:]
             key = key if key == path else f"{index}-{key}"
-            text = _text(file.data) if kind == "ConfigMap" else None
+            text = _decode_text(file.data) if kind == "ConfigMap" else None
             field = "binaryData" if kind == "ConfigMap" and text is None else "data"
             value = base64.b64encode(file.data).decode() if text is None else text
             content.setdefault(field, {})[key] = value
@@ -407,29 +440,29 @@ class Mounts:
             items.append({"key": key, "path": path, "mode": mode or usual})
         name = hashed_name(name, content)
         self._stack.add("v1", kind, name, immutable=True, **content)
-        return _source(kind, name, items)
+        return _volume_source(kind, name, items)
 
 
-def _source(kind: str, name: str, items: list[Object]) -> Object:
+def _volume_source(kind: str, name: str, items: list[Object]) -> Object:
     if kind == "Secret":
         return {"secret": {"secretName": name, "items": items}}
     return {"configMap": {"name": name, "items": items}}
 
 
-def _files(local: Local) -> Mapping[str, File]:
-    return local.files if isinstance(local, Folder) else {}
+def _folder_files(local: Local) -> Mapping[str, LocalFile]:
+    return local.files if isinstance(local, LocalFolder) else {}
 
 
-def _text(data: bytes) -> str | None:
+def _decode_text(data: bytes) -> str | None:
     try:
         return None if b"\0" in data else data.decode()
     except UnicodeDecodeError:
         return None
 
 
-def _size(files: Mapping[str, File]) -> str:
+def _format_size(files: Mapping[str, LocalFile]) -> str:
     return f"{sum(len(file.data) for file in files.values())} bytes"
 
 
-def _listing(files: Mapping[str, File]) -> str:
-    return f"{_size(files)}: {', '.join(sorted(files))}"
+def _format_listing(files: Mapping[str, LocalFile]) -> str:
+    return f"{_format_size(files)}: {', '.join(sorted(files))}"

@@ -11,49 +11,66 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from wherry.api import Object
-from wherry.stack.model import SERVICE, STACK, File, Folder, Keys, Project, Stack, present
-from wherry.stack.names import is_label, object_name
+from wherry.stack.model import (
+    SERVICE,
+    STACK,
+    ComposeMapping,
+    ComposeProject,
+    LocalFile,
+    LocalFolder,
+    Stack,
+    non_empty_fields,
+)
+from wherry.stack.names import is_dns_label, object_name
 
 _DNS_NAME: Final = re.compile(r"[-a-z0-9_]{1,63}(\.[-a-z0-9_]{1,63})*")
 _ANY_ADDRESS: Final = ("", "0.0.0.0", "::")  # noqa: S104
 
 
-def selector(stack: Stack, service: str) -> dict[str, str]:
+def service_selector(stack: Stack, service: str) -> dict[str, str]:
     """Return the labels that select the pods of a Compose service."""
     return {STACK: stack.name, SERVICE: object_name(service)}
 
 
-def add_names(
-    project: Project, services: Mapping[str, Keys], stack: Stack, single: set[str]
+def add_dns_names(
+    project: ComposeProject, services: Mapping[str, ComposeMapping], stack: Stack, single: set[str]
 ) -> None:
     """Add a headless Service, or a DNS rewrite, for each name and alias of a Compose service.
 
     `single` are the services that never have two pods.
     """
     owners = {object_name(name): name for name in services}
-    for name, keys, key, given in _names(project, services):
+    for name, keys, key, given in _service_dns_names(project, services):
         alias = given.lower()
         if not _DNS_NAME.fullmatch(alias):
-            keys.note(key, f"{given!r} is not a valid DNS name, so other services cannot use it")
+            keys.add_note(
+                key, f"{given!r} is not a valid DNS name, so other services cannot use it"
+            )
         elif ("Service", alias) in stack.objects or owners.setdefault(alias, name) != name:
-            keys.note(key, f"the name {given} is taken, and does not resolve to {name}")
+            keys.add_note(key, f"the name {given} is taken, and does not resolve to {name}")
     for alias, name in owners.items():
         if ("Service", alias) in stack.objects:
-            services[name].refuse("", f"{alias} is the Service for the ports of another service")
-        elif is_label(alias):
+            services[name].add_refusal(
+                "", f"{alias} is the Service for the ports of another service"
+            )
+        elif is_dns_label(alias):
             # As in Compose, a container finds itself before its health check passes.
             early = name in single or None
-            spec = present(
-                clusterIP="None", selector=selector(stack, name), publishNotReadyAddresses=early
+            spec = non_empty_fields(
+                clusterIP="None",
+                selector=service_selector(stack, name),
+                publishNotReadyAddresses=early,
             )
             stack.add("v1", "Service", alias, spec=spec)
         else:
             old, new = (f"{label}.{stack.name}.svc." for label in (alias, object_name(name)))
             stack.rewrites.append(f"rewrite stop name prefix {old} {new}")
-            services[name].note("", f"the name {alias} is a rewrite in kube-system/coredns-custom")
+            services[name].add_note(
+                "", f"the name {alias} is a rewrite in kube-system/coredns-custom"
+            )
 
 
-def keep_ports_open(stack: Stack, single: set[str]) -> None:
+def publish_not_ready_addresses(stack: Stack, single: set[str]) -> None:
     """Set `publishNotReadyAddresses` on the published ports of the one-pod services `single`.
 
     As in Docker, a published port then reaches the container even while it is unhealthy.
@@ -64,7 +81,9 @@ def keep_ports_open(stack: Stack, single: set[str]) -> None:
                 service["spec"]["publishNotReadyAddresses"] = True
 
 
-def hosts(project: Project, services: Mapping[str, Keys]) -> dict[str, str]:
+def network_mode_targets(
+    project: ComposeProject, services: Mapping[str, ComposeMapping]
+) -> dict[str, str]:
     """Map each Compose service to the service whose network it joins by `network_mode`.
 
     A service with a network of its own maps to itself.
@@ -85,7 +104,7 @@ def hosts(project: Project, services: Mapping[str, Keys]) -> dict[str, str]:
     return found
 
 
-def loopback_ports(project: Project) -> set[int]:
+def loopback_ports(project: ComposeProject) -> set[int]:
     """Return the ports that the project's files name as `localhost:PORT` or `127.0.0.1:PORT`.
 
     The result is empty unless a service has `network_mode: host`, and so could connect to them.
@@ -93,13 +112,13 @@ def loopback_ports(project: Project) -> set[int]:
     services = project.model["services"].values()
     if all(service.get("network_mode") != "host" for service in services):
         return set()
-    found = re.findall(r"(?:localhost|127\.0\.0\.1):([0-9]{1,5})", _all_text(project))
+    found = re.findall(r"(?:localhost|127\.0\.0\.1):([0-9]{1,5})", _all_file_text(project))
     return set(map(int, found))
 
 
-def note_dockers_resolver(project: Project, stack: Stack) -> None:
+def note_docker_resolver(project: ComposeProject, stack: Stack) -> None:
     """Add a note if the project's files name 127.0.0.11, Docker's DNS, as nginx's often do."""
-    if re.search(r"(?<![0-9.])127\.0\.0\.11(?![0-9])", _all_text(project)):
+    if re.search(r"(?<![0-9.])127\.0\.0\.11(?![0-9])", _all_file_text(project)):
         stack.notes.append(
             "the files name 127.0.0.11, Docker's DNS, where nothing answers in a pod; write"
             " kube-dns.kube-system, and in nginx' configuration full names such as"
@@ -107,7 +126,9 @@ def note_dockers_resolver(project: Project, stack: Stack) -> None:
         )
 
 
-def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str, Keys, str, str]]:
+def _service_dns_names(
+    project: ComposeProject, services: Mapping[str, ComposeMapping]
+) -> Iterator[tuple[str, ComposeMapping, str, str]]:
     """Yield (service, Compose mapping, key, DNS name) for each name that leads to a service.
 
     The mapping and key are where the name is defined. Of two equal names, the earlier one wins.
@@ -116,22 +137,27 @@ def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str
         yield name, service, "", name
     for name, service in services.items():
         default = f"{project.name}-{name}-1"
-        if "container_name" in service.values or is_label(default):
-            yield name, service, "container_name", service.take("container_name", default)
-        for network in service.named("networks").values():
-            yield from ((name, network, "aliases", alias) for alias in network.take("aliases", ()))
-        for link in service.take("links", ()):
+        if "container_name" in service.values or is_dns_label(default):
+            yield name, service, "container_name", service.consume("container_name", default)
+        for network in service.named_children("networks").values():
+            yield from (
+                (name, network, "aliases", alias) for alias in network.consume("aliases", ())
+            )
+        for link in service.consume("links", ()):
             target, _, alias = link.partition(":")
             if alias and target in services:
                 yield target, service, "links", alias
-    text = _all_text(project)
+    text = _all_file_text(project)
     for name, service in services.items():
         if hostname := service.values.get("hostname"):
             yield name, service, "hostname", hostname
-        yield from ((name, service, "", alias) for alias in _mentioned(project.name, name, text))
+        yield from (
+            (name, service, "", alias)
+            for alias in _mentioned_generated_names(project.name, name, text)
+        )
 
 
-def _mentioned(stack: str, service: str, text: str) -> list[str]:
+def _mentioned_generated_names(stack: str, service: str, text: str) -> list[str]:
     """Return the names that Compose or Swarm generate for a service and that occur in `text`.
 
     Unused names are left out, since each needs a DNS rewrite and the right to write it.
@@ -141,93 +167,97 @@ def _mentioned(stack: str, service: str, text: str) -> list[str]:
     return [name for name in names if re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", text)]
 
 
-def _all_text(project: Project) -> str:
-    files = [local for local in project.local.values() if isinstance(local, File)]
+def _all_file_text(project: ComposeProject) -> str:
+    files = [local for local in project.local.values() if isinstance(local, LocalFile)]
     files += [
-        f for it in project.local.values() if isinstance(it, Folder) for f in it.files.values()
+        f for it in project.local.values() if isinstance(it, LocalFolder) for f in it.files.values()
     ]
     inline = [config.get("content", "") for config in project.model.get("configs", {}).values()]
     texts = [json.dumps(project.model["services"]), *inline]
     return "\n".join([*texts, *(file.data.decode(errors="replace") for file in files)])
 
 
-def pod_network(service: Keys) -> Object:
+def pod_network(service: ComposeMapping) -> Object:
     """Return a Compose service's `hostNetwork`, `dnsPolicy`, `hostAliases` and `dnsConfig`."""
-    mode = service.take("network_mode", "bridge")
+    mode = service.consume("network_mode", "bridge")
     if mode == "host":
-        service.note("network_mode", "the container uses its node's network")
+        service.add_note("network_mode", "the container uses its node's network")
     elif mode not in ("bridge", "default", "none"):
-        service.refuse(
+        service.add_refusal(
             "network_mode",
             f"{mode} is not in this stack; add its service to the file, and write service:NAME",
         )
     aliases: dict[str, list[str]] = {}
-    for entry in service.take("extra_hosts", ()):
+    for entry in service.consume("extra_hosts", ()):
         name, address = re.split("[=:]", entry, maxsplit=1)
         if address == "host-gateway":
-            service.note("extra_hosts", f"{entry} has no effect: write a node's address")
+            service.add_note("extra_hosts", f"{entry} has no effect: write a node's address")
         else:
             aliases.setdefault(address.strip("[]"), []).append(name.lower())
-    options = [option.partition(":") for option in service.take("dns_opt", ())]
-    return present(
+    options = [option.partition(":") for option in service.consume("dns_opt", ())]
+    return non_empty_fields(
         hostNetwork=mode == "host" or None,
         dnsPolicy="ClusterFirstWithHostNet" if mode == "host" else None,
         hostAliases=[{"ip": address, "hostnames": names} for address, names in aliases.items()],
-        dnsConfig=present(
-            searches=service.take("dns_search"),
-            options=[present(name=name, value=value) for name, _, value in options],
+        dnsConfig=non_empty_fields(
+            searches=service.consume("dns_search"),
+            options=[non_empty_fields(name=name, value=value) for name, _, value in options],
         ),
     )
 
 
-def publish(service: Keys, name: str, stack: Stack, loopback: Collection[int] = ()) -> list[Object]:
+def publish_ports(
+    service: ComposeMapping, name: str, stack: Stack, loopback: Collection[int] = ()
+) -> list[Object]:
     """Add Services for a Compose service's `ports`; return its container ports with `hostPort`.
 
     A load balancer does not answer on 127.0.0.1, so the ports of `loopback` are host ports too.
     """
-    service.take("expose")  # every port is open to the other services
+    service.consume("expose")  # every port is open to the other services
     if service.values.get("network_mode") in ("host", "none"):
         return []
     balanced: dict[str, Object] = {}
     random: dict[str, Object] = {}
     on_node: dict[tuple[int, str], Object] = {}
-    for port in service.items("ports"):
-        target, protocol = port.take("target"), port.take("protocol", "tcp").upper()
-        first, _, last = str(port.take("published", "")).partition("-")
-        address, mode = port.take("host_ip", ""), port.take("mode")
+    for port in service.child_list("ports"):
+        target, protocol = port.consume("target"), port.consume("protocol", "tcp").upper()
+        first, _, last = str(port.consume("published", "")).partition("-")
+        address, mode = port.consume("host_ip", ""), port.consume("mode")
         if not re.fullmatch("[0-9]*", first):
-            port.refuse("published", f"{first!r} is not a port")
+            port.add_refusal("published", f"{first!r} is not a port")
             continue
         number = int(first or 0)
         if last:
-            port.note("published", f"takes {first}, the first port of the range")
+            port.add_note("published", f"takes {first}, the first port of the range")
         if address not in _ANY_ADDRESS and not number:
-            port.note("", f"not published: a port of {address} needs a number")
+            port.add_note("", f"not published: a port of {address} needs a number")
         elif number and (address not in _ANY_ADDRESS or mode == "host"):
             if (target, protocol) in on_node:  # server-side apply merges ports by these two
-                port.note("", f"not published: the container's port {target} has a host port")
+                port.add_note("", f"not published: the container's port {target} has a host port")
                 continue
-            port.note("", f"port {number} of {address or 'all addresses'} on the pod's node only")
-            on_node[target, protocol] = present(
+            port.add_note(
+                "", f"port {number} of {address or 'all addresses'} on the pod's node only"
+            )
+            on_node[target, protocol] = non_empty_fields(
                 containerPort=target, protocol=protocol, hostPort=number, hostIP=address
             )
         else:
             label = f"{protocol.lower()}-{number or target}"
-            (balanced if number else random)[label] = present(
+            (balanced if number else random)[label] = non_empty_fields(
                 name=label,
                 port=number or target,
                 targetPort=target,
                 protocol=protocol,
-                appProtocol=port.take("app_protocol"),
+                appProtocol=port.consume("app_protocol"),
             )
             if number in loopback:
                 local = {"containerPort": target, "protocol": protocol, "hostPort": number}
                 on_node.setdefault((target, protocol), local | {"hostIP": "127.0.0.1"})
-    _add_published(name, stack, balanced, random)
+    _add_published_services(name, stack, balanced, random)
     return [*on_node.values()]
 
 
-def _add_published(
+def _add_published_services(
     name: str, stack: Stack, balanced: Mapping[str, Object], random: Mapping[str, Object]
 ) -> None:
     for suffix, kind, ports in (
@@ -235,25 +265,31 @@ def _add_published(
         ("random", "NodePort", random),
     ):
         if ports:
-            spec = {"type": kind, "selector": selector(stack, name), "ports": [*ports.values()]}
+            spec = {
+                "type": kind,
+                "selector": service_selector(stack, name),
+                "ports": [*ports.values()],
+            }
             spec["externalTrafficPolicy"] = "Local"  # the container sees its clients' addresses
             stack.add("v1", "Service", f"{object_name(name)}-{suffix}", spec=spec)
 
 
-def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:
+def add_network_policies(
+    top: ComposeMapping, services: Mapping[str, ComposeMapping], stack: Stack
+) -> None:
     """Add NetworkPolicies that separate Compose services which share no network.
 
     A service that is only in `internal` networks also gets its egress restricted.
     """
     internal = set()
-    for name, network in top.named("networks").items():
-        network.take("name")
+    for name, network in top.named_children("networks").items():
+        network.consume("name")
         if network.values.get("driver") in ("bridge", "overlay"):
-            network.take("driver")
-        if network.take("internal"):
+            network.consume("driver")
+        if network.consume("internal"):
             internal.add(name)
-        if network.take("external"):
-            network.note("external", "no effect: a service of another stack is SERVICE.STACK")
+        if network.consume("external"):
+            network.add_note("external", "no effect: a service of another stack is SERVICE.STACK")
     joined = {
         name: set() if mode == "none" else set(service.values.get("networks") or ["default"])
         for name, service in services.items()
@@ -261,7 +297,9 @@ def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:
     }
     for name, networks in joined.items():
         peers = [other for other in joined if other == name or networks & joined[other]]
-        allowed = [{"podSelector": {"matchLabels": selector(stack, peer)}} for peer in peers]
+        allowed = [
+            {"podSelector": {"matchLabels": service_selector(stack, peer)}} for peer in peers
+        ]
         rules: Object = {}
         if len(peers) < len(joined) or not networks:
             foreign = {"key": STACK, "operator": "NotIn", "values": [stack.name]}
@@ -276,6 +314,6 @@ def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:
             dns = {"ports": [{"port": 53, "protocol": protocol} for protocol in ("UDP", "TCP")]}
             rules["egress"] = [{"to": allowed}, dns] if networks else []
         if rules:
-            pods = {"matchLabels": selector(stack, name)}
+            pods = {"matchLabels": service_selector(stack, name)}
             spec = {"podSelector": pods, "policyTypes": [key.title() for key in rules], **rules}
             stack.add("networking.k8s.io/v1", "NetworkPolicy", object_name(name), spec=spec)

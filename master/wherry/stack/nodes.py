@@ -10,13 +10,13 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.pod.isolation.sysctls import SAFE, dotted
+from wherry.agent.pod.isolation.sysctls import SAFE, to_dot_notation
 from wherry.api import Object
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.pod import NodeSelector
 from wherry.api.objects.storage import SELECTED_NODE
-from wherry.stack.model import SERVICE, Stack, Workload, containers
-from wherry.stack.progress import counts, key, shown
+from wherry.stack.model import SERVICE, Stack, StackWorkload, service_containers
+from wherry.stack.progress import format_kind_name, kind_and_name, replica_counts
 from wherry.stack.storage import REQUIRED, has_data_on_node, pinned_node
 
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
@@ -24,29 +24,31 @@ _LISTED_IMAGES: Final = 50
 """The most images that a Node's status lists."""
 
 
-def candidates(pod: Object, nodes: Iterable[Object]) -> list[Object]:
+def candidate_nodes(pod: Object, nodes: Iterable[Object]) -> list[Object]:
     """Return the nodes that a pod's affinity and the nodes' taints allow."""
     required = pod.get("affinity", {}).get("nodeAffinity", {}).get(REQUIRED)
     selector = msgspec.convert(required, NodeSelector) if required else None
     return [
         node
         for node in nodes
-        if selector is None or selector.matches(_meta(node))
+        if selector is None or selector.matches(_node_metadata(node))
         if all(it["effect"] == "PreferNoSchedule" for it in node["spec"].get("taints", ()))
     ]
 
 
-def stay(stack: Stack, actual: Iterable[Object], pods: Sequence[Object]) -> None:
+def prefer_current_nodes(stack: Stack, actual: Iterable[Object], pods: Sequence[Object]) -> None:
     """Give a service with data or ports on its nodes a preferred affinity for those nodes.
 
     The affinity is only preferred, because the path may be a network file system that all nodes
     have. It changes only together with the rest of the template, so it never causes a restart.
     """
-    templates = {key(obj): obj["spec"]["template"] for obj in actual if obj["kind"] == "Deployment"}
+    templates = {
+        kind_and_name(obj): obj["spec"]["template"] for obj in actual if obj["kind"] == "Deployment"
+    }
     for workload in stack.workloads:
         if not _needs_its_node(workload, stack):
             continue
-        old = templates.get(key(workload.object))
+        old = templates.get(kind_and_name(workload.object))
         marks = workload.object["spec"]["template"]["metadata"]["annotations"]
         if old and marks.items() <= old["metadata"].get("annotations", {}).items():
             terms = old["spec"].get("affinity", {}).get("nodeAffinity", {}).get(_PREFERRED)
@@ -56,34 +58,34 @@ def stay(stack: Stack, actual: Iterable[Object], pods: Sequence[Object]) -> None
             fields = [{"key": "metadata.name", "operator": "In", "values": [it]} for it in names]
             terms = [{"weight": 100, "preference": {"matchFields": [it]}} for it in fields]
         if terms:
-            workload.pod.setdefault("affinity", {}).setdefault("nodeAffinity", {})[_PREFERRED] = (
-                terms
-            )
+            workload.pod_spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})[
+                _PREFERRED
+            ] = terms
 
 
-def _needs_its_node(workload: Workload, stack: Stack) -> bool:
-    pod = workload.pod
+def _needs_its_node(workload: StackWorkload, stack: Stack) -> bool:
+    pod = workload.pod_spec
     if workload.object["kind"] == "DaemonSet" or pinned_node(pod):
         return False
     ports = (
         any(("Service", f"{workload.name}-{it}") in stack.objects for it in ("published", "random"))
-        or any("ports" in it for it in containers(pod))
+        or any("ports" in it for it in service_containers(pod))
         or "hostNetwork" in pod
     )
-    return has_data_on_node(pod) or (ports and counts(workload.object)[1] == 1)
+    return has_data_on_node(pod) or (ports and replica_counts(workload.object)[1] == 1)
 
 
-def _meta(node: Object) -> ObjectMeta:
+def _node_metadata(node: Object) -> ObjectMeta:
     return ObjectMeta(name=node["metadata"]["name"], labels=node["metadata"].get("labels", {}))
 
 
-def unsafe_sysctls(workload: Workload) -> list[str]:
+def unsafe_sysctls(workload: StackWorkload) -> list[str]:
     """Return the workload's sysctls that a node must list in `--allowed-unsafe-sysctls`."""
-    sysctls = workload.pod.get("securityContext", {}).get("sysctls", ())
-    return [name for it in sysctls if (name := dotted(it["name"])) not in SAFE]
+    sysctls = workload.pod_spec.get("securityContext", {}).get("sysctls", ())
+    return [name for it in sysctls if (name := to_dot_notation(it["name"])) not in SAFE]
 
 
-def refused_sysctls(
+def refused_sysctl_errors(
     stack: Stack, nodes: Sequence[Object], allowed: Mapping[str, Sequence[str]]
 ) -> Iterator[str]:
     """Yield an error for each workload whose sysctls one of its possible nodes does not allow.
@@ -92,7 +94,7 @@ def refused_sysctls(
     """
     for workload in stack.workloads:
         needed = unsafe_sysctls(workload)
-        names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
+        names = [node["metadata"]["name"] for node in candidate_nodes(workload.pod_spec, nodes)]
         refusing = [
             name
             for name in names
@@ -101,42 +103,44 @@ def refused_sysctls(
         ]
         if refusing:
             yield (
-                f"{shown(workload.object)}: its sysctls are not allowed on {', '.join(refusing)}."
+                f"{format_kind_name(workload.object)}: its sysctls are not allowed on {', '.join(refusing)}."
                 f" Start these nodes with `--kubelet-arg allowed-unsafe-sysctls={','.join(needed)}`,"
                 " or choose others with deploy.placement.constraints"
             )
 
 
-def unknown_nodes(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
+def unknown_node_errors(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
     """Yield an error for each workload that is pinned to a node that does not exist."""
     names = [node["metadata"]["name"] for node in nodes]
-    known = {*names, *(_meta(node).labels.get("kubernetes.io/hostname") for node in nodes)}
+    known = {*names, *(_node_metadata(node).labels.get("kubernetes.io/hostname") for node in nodes)}
     for workload in stack.workloads:
-        if (name := pinned_node(workload.pod)) and name not in known:
-            yield f"{shown(workload.object)}: there is no node {name}, only {', '.join(names)}"
+        if (name := pinned_node(workload.pod_spec)) and name not in known:
+            yield f"{format_kind_name(workload.object)}: there is no node {name}, only {', '.join(names)}"
 
 
-def missing_images(stack: Stack, nodes: Sequence[Object]) -> list[str]:
+def missing_image_errors(stack: Stack, nodes: Sequence[Object]) -> list[str]:
     """Return an error for each image with `pull_policy: never` that no node has."""
     lists = [node.get("status", {}).get("images", ()) for node in nodes]
     if any(len(images) >= _LISTED_IMAGES for images in lists):
         return []
-    have = {_plain(name) for images in lists for image in images for name in image["names"]}
+    have = {
+        _normalize_image(name) for images in lists for image in images for name in image["names"]
+    }
     wanted = {
         it["image"]: None
         for workload in stack.workloads
-        for it in containers(workload.pod)
+        for it in service_containers(workload.pod_spec)
         if it["imagePullPolicy"] == "Never"
     }
     return [
         f"no node has the image {image}, and its pull_policy is never. Build or pull it, and run"
         f" `docker save -o image.tar {image}` and `wherry image load image.tar`"
         for image in wanted
-        if _plain(image) not in have
+        if _normalize_image(image) not in have
     ]
 
 
-def _plain(image: str) -> str:
+def _normalize_image(image: str) -> str:
     """Normalise an image name for comparison: `nginx:latest` for `docker.io/library/nginx`.
 
     A name with a digest gives just the digest.
@@ -147,7 +151,7 @@ def _plain(image: str) -> str:
     return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
 
-def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
+def split_claim_errors(stack: Stack, claims: Iterable[Object]) -> list[str]:
     """Return an error for each group of services that needs one node, but is tied to several.
 
     A service is tied to a node by its local-path claims, or by being pinned.
@@ -160,11 +164,11 @@ def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
     }
     groups: dict[tuple[str, ...], dict[str, str]] = {}
     for workload in stack.workloads:
-        places = groups.setdefault(_group(workload), {})
-        for volume in workload.pod.get("volumes", ()):
+        places = groups.setdefault(_colocation_group(workload), {})
+        for volume in workload.pod_spec.get("volumes", ()):
             if (name := volume.get("persistentVolumeClaim", {}).get("claimName")) in homes:
                 places[f"the PVC {name} is"] = homes[name]
-        if node := pinned_node(workload.pod):
+        if node := pinned_node(workload.pod_spec):
             places[f"{workload.name} must run"] = node
     return [
         f"{', '.join(group)} must run on one node, but "
@@ -178,8 +182,8 @@ def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
     ]
 
 
-def _group(workload: Workload) -> tuple[str, ...]:
-    for term in workload.pod.get("affinity", {}).get("podAffinity", {}).get(REQUIRED, ()):
+def _colocation_group(workload: StackWorkload) -> tuple[str, ...]:
+    for term in workload.pod_spec.get("affinity", {}).get("podAffinity", {}).get(REQUIRED, ()):
         for it in term["labelSelector"]["matchExpressions"]:
             if it["key"] == SERVICE:
                 return tuple(it["values"])

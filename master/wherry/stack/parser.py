@@ -19,8 +19,8 @@ import yaml
 
 from wherry.api import Object
 from wherry.api.errors import ConfigError
-from wherry.stack.local import Readable
-from wherry.stack.model import Project
+from wherry.stack.local import ReadablePaths
+from wherry.stack.model import ComposeProject
 from wherry.system.text import read_text
 
 _TIMEOUT_S: Final = 120
@@ -36,7 +36,7 @@ _INSTALL: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class ComposeRequest:
     """The arguments of `wherry stack` that name the project, its files and its options."""
 
     name: str
@@ -49,7 +49,9 @@ class Request:
     node_paths: Sequence[Path] = ()
 
 
-def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, list[str]]:
+def load_project(
+    request: ComposeRequest, environment: Mapping[str, str]
+) -> tuple[ComposeProject, list[str]]:
     """Parse the Compose files; return the project, and notes on files read and parser warnings.
 
     Raises:
@@ -59,11 +61,11 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
     files = [_absolute(file) for file in request.files]
     directory = files[0].parent
     own = [*files, *(_absolute(file) for file in request.env_files)]
-    readable = Readable(directory, Path.home(), [*request.uploads, *own])
-    read = _read_by_parser(files, readable)
-    default = {} if request.env_files else _admit(".env", directory / ".env", readable)
+    readable = ReadablePaths(directory, Path.home(), [*request.uploads, *own])
+    read = _included_files(files, readable)
+    default = {} if request.env_files else _require_readable(".env", directory / ".env", readable)
     read |= default
-    command = [*_program(environment), "--project-name", request.name]
+    command = [*_find_compose_command(environment), "--project-name", request.name]
     command += [f"--file={file}" for file in files]
     # Always named, so that no COMPOSE_ENV_FILES makes the parser read a file that is not reported.
     env_files = own[len(files) :] or list(default) or [Path(os.devnull)]
@@ -71,16 +73,16 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
         _check_encoding(file)
     command += [f"--env-file={file}" for file in env_files]
     command += [f"--profile={profile}" for profile in request.profiles]
-    unresolved, _ = _model([*command, "config", "--no-env-resolution"], environment)
+    unresolved, _ = _run_compose_config([*command, "config", "--no-env-resolution"], environment)
     for name, service in unresolved.get("services", {}).items():
         for entry in service.get("env_file", ()):
             path = Path(entry["path"] if isinstance(entry, dict) else entry)
-            read |= _admit(f"services.{name}.env_file", path, readable)
+            read |= _require_readable(f"services.{name}.env_file", path, readable)
             _check_encoding(path)
-    model, warnings = _model([*command, "config"], environment)
+    model, warnings = _run_compose_config([*command, "config"], environment)
     model.setdefault("services", {})
 
-    project = Project(
+    project = ComposeProject(
         request.name,
         model,
         str(directory),
@@ -95,7 +97,7 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
     for mount in mounts:
         if mount["type"] == "bind":
             mount["source"] = os.path.normpath(mount["source"])  # /data/ is /data
-            paths += [] if project.of_node(mount["source"]) else [mount["source"]]
+            paths += [] if project.is_node_path(mount["source"]) else [mount["source"]]
     wanted = {it["environment"] for it in granted if "environment" in it}
     variables = dict(environment)
     if wanted - variables.keys():  # they may stand in .env
@@ -106,17 +108,19 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
         local={path: readable.read(Path(path)) for path in paths},
         variables={name: variables[name] for name in wanted if name in variables},
     )
-    notes = [f"{key}: uses values of {project.shown(str(path))}" for path, key in read.items()]
+    notes = [
+        f"{key}: uses values of {project.format_path(str(path))}" for path, key in read.items()
+    ]
     if used := _variables_used(model, [*own, *read], environment):
         notes.append(f"uses variables of your shell: {', '.join(used)}")
     notes += [
-        f"{project.shown(str(path))} is left out; `docker compose up` reads it, and so does -c {path}"
-        for path in _overrides(files)
+        f"{project.format_path(str(path))} is left out; `docker compose up` reads it, and so does -c {path}"
+        for path in _missing_override_files(files)
     ]
     return project, notes + warnings
 
 
-def _overrides(files: Sequence[Path]) -> list[Path]:
+def _missing_override_files(files: Sequence[Path]) -> list[Path]:
     """Return the override files that Compose would add by itself, and that `files` lacks."""
     folders = {file.parent for file in files if _DEFAULT_NAME.fullmatch(file.name)}
     found = [folder / name for folder in sorted(folders) for name in _OVERRIDES]
@@ -138,7 +142,7 @@ def _absolute(path: Path) -> Path:
     return Path(os.path.normpath(path.absolute()))
 
 
-def _admit(key: str, path: Path, readable: Readable) -> dict[Path, str]:
+def _require_readable(key: str, path: Path, readable: ReadablePaths) -> dict[Path, str]:
     """Check that Docker Compose may read `path`; return {path: key}, or {} if it is no file.
 
     Raises `ConfigError` if the path exists outside the `readable` paths.
@@ -148,7 +152,7 @@ def _admit(key: str, path: Path, readable: Readable) -> dict[Path, str]:
     return {path: key} if os.path.isfile(path) else {}  # noqa: PTH113 - it raises no error
 
 
-def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str]:
+def _included_files(files: Sequence[Path], readable: ReadablePaths) -> dict[Path, str]:
     """Return the files that `include` and `extends` make Compose read, each with its Compose key.
 
     Raises `ConfigError` if one of them may not be read.
@@ -156,10 +160,10 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
     read: dict[Path, str] = {}
     pending = [(file, base) for file in files for base in {files[0].parent, file.parent}]
     for file, base in pending:  # the list grows
-        for key, path, its_base in _references(
+        for key, path, its_base in _include_references(
             file, base, nested=file not in files or file in read
         ):
-            read |= _admit(key, path, readable)
+            read |= _require_readable(key, path, readable)
             if its_base is None:
                 _check_encoding(path)
             if its_base and path in read and (path, its_base) not in pending:
@@ -169,41 +173,43 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
     return read
 
 
-def _references(file: Path, base: Path, *, nested: bool) -> Iterator[tuple[str, Path, Path | None]]:
+def _include_references(
+    file: Path, base: Path, *, nested: bool
+) -> Iterator[tuple[str, Path, Path | None]]:
     """Yield (Compose key, path, base folder) for each file that `include` or `extends` names.
 
     The base folder is where the named Compose file's relative paths start; None for an env file.
     """
 
-    def resolve(key: str, text: object) -> Path:
+    def resolve_path(key: str, text: object) -> Path:
         if not isinstance(text, str) or re.search(r"[$:\0]|^~|^github\.com/", text):
             raise ConfigError(f"{key}: {text!r} in {file} must be a plain path of a local file")
         return _absolute(base / text)
 
-    for document in _documents(file):
-        for entry in _listed(document.get("include")):
+    for document in _load_yaml_documents(file):
+        for entry in _as_list(document.get("include")):
             keys = entry if isinstance(entry, dict) else {"path": entry}
             if nested and keys.keys() - {
                 "path"
             }:  # the parser would look for them in another folder
                 raise ConfigError(f"include: the included file {file} may give only a `path`")
-            paths = [resolve("include", text) for text in _listed(keys.get("path"))]
+            paths = [resolve_path("include", text) for text in _as_list(keys.get("path"))]
             for path in paths:
-                folder = resolve("include", keys.get("project_directory", "."))
+                folder = resolve_path("include", keys.get("project_directory", "."))
                 folder = folder if "project_directory" in keys else paths[0].parent
                 yield "include", path, folder
                 yield "include", folder / ".env", None
-            for text in _listed(keys.get("env_file")):
-                yield "include", resolve("include", text), None
+            for text in _as_list(keys.get("env_file")):
+                yield "include", resolve_path("include", text), None
         services = document.get("services")
         for name, service in services.items() if isinstance(services, dict) else ():
             extends = service.get("extends") if isinstance(service, dict) else None
             if isinstance(extends, dict) and "file" in extends:
-                path = resolve(f"services.{name}.extends", extends["file"])
+                path = resolve_path(f"services.{name}.extends", extends["file"])
                 yield f"services.{name}.extends", path, path.parent
 
 
-class _Loader(yaml.SafeLoader):
+class _ComposeYamlLoader(yaml.SafeLoader):
     """Reads Compose's tags `!reset` and `!override` as if they were not there."""
 
     def construct_undefined(self, node: yaml.Node) -> Any:
@@ -215,17 +221,19 @@ class _Loader(yaml.SafeLoader):
 
 
 for _tag in ("!reset", "!override", "tag:yaml.org,2002:value", "tag:yaml.org,2002:timestamp"):
-    _Loader.add_constructor(_tag, _Loader.construct_undefined)
+    _ComposeYamlLoader.add_constructor(_tag, _ComposeYamlLoader.construct_undefined)
 
 
-def _documents(file: Path) -> list[Object]:
+def _load_yaml_documents(file: Path) -> list[Object]:
     try:
-        return [it for it in yaml.load_all(read_text(file), _Loader) if isinstance(it, dict)]
+        return [
+            it for it in yaml.load_all(read_text(file), _ComposeYamlLoader) if isinstance(it, dict)
+        ]
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         raise ConfigError(f"cannot read {file}: {' '.join(str(error).split())}") from error
 
 
-def _listed(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value] if value else []
 
 
@@ -238,7 +246,7 @@ def _variables_used(model: Object, files: Sequence[Path], shell: Mapping[str, st
     return sorted(used & shell.keys())
 
 
-def _program(environment: Mapping[str, str]) -> list[str]:
+def _find_compose_command(environment: Mapping[str, str]) -> list[str]:
     path = environment.get("PATH")
     docker = shutil.which("docker", path=path)
     if docker and _run([docker, "compose", "version"], environment, check=False).returncode == 0:
@@ -272,7 +280,9 @@ def _run(
     return done
 
 
-def _model(command: Sequence[str], environment: Mapping[str, str]) -> tuple[Object, list[str]]:
+def _run_compose_config(
+    command: Sequence[str], environment: Mapping[str, str]
+) -> tuple[Object, list[str]]:
     """Run `docker compose config`; return its JSON with `$$` turned into `$`, and its warnings."""
     done = _run([*command, "--format=json"], environment)
     try:

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from wherry.api import Object
-from wherry.stack.model import SERVICE, Keys, present
+from wherry.stack.model import SERVICE, ComposeMapping, non_empty_fields
 
 _HOSTNAME: Final = "kubernetes.io/hostname"
 _LABELS: Final = {
@@ -16,27 +16,29 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
-def placement(service: Keys, labels: dict[str, str], node: str, together: list[str]) -> Object:
+def placement_fields(
+    service: ComposeMapping, labels: dict[str, str], node: str, together: list[str]
+) -> Object:
     """Return `affinity` and `topologySpreadConstraints` for a Compose service's pods.
 
     `labels` are the pods' labels. The pods run on `node`, if given, and on the same node as the
     services in `together`.
     """
     keys = service.child("deploy").child("placement")
-    required = [_requirement(keys, text) for text in keys.take("constraints", ())]
-    if architecture := service.take("platform", "").split("/")[1:2]:
-        required.append(_requirement(keys, f"node.platform.arch=={architecture[0]}"))
+    required = [_parse_constraint(keys, text) for text in keys.consume("constraints", ())]
+    if architecture := service.consume("platform", "").split("/")[1:2]:
+        required.append(_parse_constraint(keys, f"node.platform.arch=={architecture[0]}"))
     name = [{"key": "metadata.name", "operator": "In", "values": [node]}] if node else []
     affinity: Object = {}
     when = "requiredDuringSchedulingIgnoredDuringExecution"
-    if term := present(matchExpressions=required, matchFields=name):
+    if term := non_empty_fields(matchExpressions=required, matchFields=name):
         affinity["nodeAffinity"] = {when: {"nodeSelectorTerms": [term]}}
     if len(together) > 1:
         others = {"matchExpressions": [{"key": SERVICE, "operator": "In", "values": together}]}
         affinity["podAffinity"] = {when: [{"labelSelector": others, "topologyKey": _HOSTNAME}]}
     pods = {"matchLabels": labels}
     if keys.values.get("max_replicas_per_node") == 1:
-        keys.take("max_replicas_per_node")
+        keys.consume("max_replicas_per_node")
         affinity["podAntiAffinity"] = {when: [{"labelSelector": pods, "topologyKey": _HOSTNAME}]}
     spread = [
         {
@@ -45,32 +47,33 @@ def placement(service: Keys, labels: dict[str, str], node: str, together: list[s
             "whenUnsatisfiable": "ScheduleAnyway",
             "labelSelector": pods,
         }
-        for preference in keys.items("preferences")
-        if (label := _label(preference.values.get("spread", ""))) and preference.take("spread")
+        for preference in keys.child_list("preferences")
+        if (label := _node_label_key(preference.values.get("spread", "")))
+        and preference.consume("spread")
     ]
-    return present(affinity=affinity, topologySpreadConstraints=spread)
+    return non_empty_fields(affinity=affinity, topologySpreadConstraints=spread)
 
 
-def _label(attribute: str) -> str:
+def _node_label_key(attribute: str) -> str:
     if attribute.startswith("node.labels."):
         return attribute.removeprefix("node.labels.")
     return _LABELS.get(attribute, "")
 
 
-def _requirement(keys: Keys, constraint: str) -> Object:
+def _parse_constraint(keys: ComposeMapping, constraint: str) -> Object:
     found = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(\S+)\s*", constraint)
     attribute, operator, value = found.groups() if found else ("", "", "")
     if attribute == "node.role" and value in ("manager", "worker"):
         master = (value == "manager") == (operator == "==")
-        keys.note("constraints", f"a manager is a node that you have labelled {_MASTER}")
+        keys.add_note("constraints", f"a manager is a node that you have labelled {_MASTER}")
         return {"key": _MASTER, "operator": "Exists" if master else "DoesNotExist"}
-    if not _label(attribute):
+    if not _node_label_key(attribute):
         known = ", ".join([*_LABELS, "node.role", "node.labels.NAME"])
-        keys.refuse("constraints", f"{constraint!r} does not use any of {known}")
+        keys.add_refusal("constraints", f"{constraint!r} does not use any of {known}")
     if attribute == "node.platform.arch":
         value = _ARCHITECTURES.get(value, value)
     return {
-        "key": _label(attribute),
+        "key": _node_label_key(attribute),
         "operator": "In" if operator == "==" else "NotIn",
         "values": [value],
     }

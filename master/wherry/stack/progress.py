@@ -11,48 +11,55 @@ _LAST_COMPLETE: Final = "wherry.io/last-complete"
 _BACKING_OFF: Final = ("CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "ErrImageNeverPull")
 
 
-def key(obj: Object) -> tuple[str, str]:
+def kind_and_name(obj: Object) -> tuple[str, str]:
     """Return an object's (kind, name)."""
     return obj["kind"], obj["metadata"]["name"]
 
 
-def _digest(template: Object) -> str:
+def _template_digest(template: Object) -> str:
     return str(template["metadata"].get("annotations", {}).get(DIGEST, ""))
 
 
-def shown(obj: Object) -> str:
+def format_kind_name(obj: Object) -> str:
     """Return an object's kind and name as kubectl prints them: `deployment/web`."""
     return f"{obj['kind'].lower()}/{obj['metadata']['name']}"
 
 
-def statuses(pod: Object) -> list[Object]:
+def container_statuses(pod: Object) -> list[Object]:
     """Return the statuses of all containers of a pod."""
     status = pod.get("status", {})
     return [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
 
 
-def pods_of(workload: Object, pods: Iterable[Object]) -> list[Object]:
+def current_pods(workload: Object, pods: Iterable[Object]) -> list[Object]:
     """Return the pods of a workload's newest template that are not being deleted."""
 
-    def version(template: Object) -> tuple[object, ...]:
+    def template_version(template: Object) -> tuple[object, ...]:
         labels, annotations = (template["metadata"].get(it, {}) for it in ("labels", "annotations"))
         return labels.get(SERVICE), annotations.get(DIGEST), annotations.get(PULLED)
 
-    newest = version(workload["spec"]["template"])
-    return [p for p in pods if version(p) == newest and "deletionTimestamp" not in p["metadata"]]
-
-
-def given_up(workload: Object, pods: Iterable[Object]) -> list[Object]:
-    """Return the workload's pods that have failed, or wait in a crash or image pull back-off."""
+    newest = template_version(workload["spec"]["template"])
     return [
-        pod
-        for pod in pods_of(workload, pods)
-        if pod.get("status", {}).get("phase") == "Failed"
-        or any(it["state"].get("waiting", {}).get("reason") in _BACKING_OFF for it in statuses(pod))
+        p
+        for p in pods
+        if template_version(p) == newest and "deletionTimestamp" not in p["metadata"]
     ]
 
 
-def runs_on(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
+def failing_pods(workload: Object, pods: Iterable[Object]) -> list[Object]:
+    """Return the workload's pods that have failed, or wait in a crash or image pull back-off."""
+    return [
+        pod
+        for pod in current_pods(workload, pods)
+        if pod.get("status", {}).get("phase") == "Failed"
+        or any(
+            it["state"].get("waiting", {}).get("reason") in _BACKING_OFF
+            for it in container_statuses(pod)
+        )
+    ]
+
+
+def keeps_running_job(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
     """Tell whether a deploy keeps the Job `actual`, since it is running and unchanged.
 
     `docker compose up` likewise leaves a running container alone.
@@ -60,11 +67,15 @@ def runs_on(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
     old, new = actual["spec"], desired["spec"]
     return (
         "deletionTimestamp" not in actual["metadata"]
-        and not failure(desired, actual)
+        and not permanent_failure_reason(desired, actual)
         and PULLED not in new["template"]["metadata"]["annotations"]
         and all(old.get(it) == new[it] for it in ("completions", "parallelism", "backoffLimit"))
         and old["template"]["spec"]["restartPolicy"] == new["template"]["spec"]["restartPolicy"]
-        and any("running" in it["state"] for pod in pods_of(actual, pods) for it in statuses(pod))
+        and any(
+            "running" in it["state"]
+            for pod in current_pods(actual, pods)
+            for it in container_statuses(pod)
+        )
     )
 
 
@@ -72,8 +83,8 @@ def can_roll_back(deployment: Object, replica_sets: Iterable[Object]) -> bool:
     """Tell whether a Deployment has a complete earlier ReplicaSet to roll back to."""
     return any(
         _LAST_COMPLETE in it["metadata"].get("annotations", {})
-        and it["metadata"]["labels"].get(SERVICE) == key(deployment)[1]
-        and not pods_of(deployment, [it["spec"]["template"]])
+        and it["metadata"]["labels"].get(SERVICE) == kind_and_name(deployment)[1]
+        and not current_pods(deployment, [it["spec"]["template"]])
         for it in replica_sets
     )
 
@@ -84,14 +95,14 @@ def keep_shared_addresses(stack: Stack, actual: Iterable[Object]) -> None:
     Setting `Local`, as a stack otherwise does, would end the sharing.
     """
     for old in actual:
-        spec = stack.objects.get(key(old), {}).get("spec", {})
+        spec = stack.objects.get(kind_and_name(old), {}).get("spec", {})
         annotations = old["metadata"].get("annotations", {})
         shared = any(prefix + METALLB_SHARING in annotations for prefix in METALLB_PREFIXES)
         if shared and "externalTrafficPolicy" in spec:
             spec["externalTrafficPolicy"] = old["spec"].get("externalTrafficPolicy")
 
 
-def counts(workload: Object) -> tuple[int, int]:
+def replica_counts(workload: Object) -> tuple[int, int]:
     """Return a workload's (available, desired) pods; a Job counts ready and succeeded pods."""
     spec, status = workload["spec"], workload.get("status", {})
     if workload["kind"] == "Job":
@@ -101,10 +112,10 @@ def counts(workload: Object) -> tuple[int, int]:
     return status.get("availableReplicas", 0), spec.get("replicas", 1)
 
 
-def reached(workload: Object, pods: Iterable[Object]) -> set[str]:
+def reached_conditions(workload: Object, pods: Iterable[Object]) -> set[str]:
     """Return the conditions of `depends_on` that the workload's newest template fulfils."""
     status = workload.get("status", {})
-    have, wanted = counts(workload)
+    have, wanted = replica_counts(workload)
     if workload["kind"] == "Job":
         if status.get("succeeded", 0) >= wanted:
             return {STARTED, HEALTHY, COMPLETED}
@@ -117,17 +128,19 @@ def reached(workload: Object, pods: Iterable[Object]) -> set[str]:
             return {STARTED, HEALTHY}
     started = any(
         "running" in container.get("state", {}) or container.get("lastState")
-        for pod in pods_of(workload, pods)
+        for pod in current_pods(workload, pods)
         for container in pod.get("status", {}).get("containerStatuses", ())
     )
     return {STARTED} if started else set()
 
 
-def failure(desired: Object, actual: Object | None) -> str:
+def permanent_failure_reason(desired: Object, actual: Object | None) -> str:
     """Return why a deployed workload can no longer become ready; "" if it still can."""
     if actual is None:
         return "it was deleted"
-    if _digest(actual["spec"]["template"]) != _digest(desired["spec"]["template"]):
+    if _template_digest(actual["spec"]["template"]) != _template_digest(
+        desired["spec"]["template"]
+    ):
         return "it was rolled back, or changed by another deploy"
     status = actual.get("status", {})
     # Until the new template has a pod, the condition may be that of the update before.
@@ -140,7 +153,7 @@ def failure(desired: Object, actual: Object | None) -> str:
     return ""
 
 
-def replacement(desired: Object, actual: Object) -> Object:
+def replacement_patch(desired: Object, actual: Object) -> Object:
     """Return the strategic merge patch that gives a workload exactly the desired `spec`.
 
     Server-side apply would keep variables and volumes that a rollback has written, because they
@@ -157,15 +170,19 @@ def replacement(desired: Object, actual: Object) -> Object:
     return {"metadata": {"annotations": rollback}, "spec": spec}
 
 
-def to_prune(stack: Stack, actual: Iterable[Object], users: Sequence[Object]) -> list[Object]:
+def objects_to_prune(
+    stack: Stack, actual: Iterable[Object], users: Sequence[Object]
+) -> list[Object]:
     """Return the objects in `actual` that the stack's Compose file no longer defines.
 
     PersistentVolumeClaims are never pruned, nor are the ConfigMaps and Secrets that a pod or
     ReplicaSet in `users` mounts.
     """
-    keep = {key(obj) for obj in stack.manifests()} | stack.external
+    keep = {kind_and_name(obj) for obj in stack.manifests()} | stack.external
     for user in users:
         for volume in user["spec"].get("template", user)["spec"].get("volumes", ()):
             keep.add(("ConfigMap", volume.get("configMap", {}).get("name", "")))
             keep.add(("Secret", volume.get("secret", {}).get("secretName", "")))
-    return [o for o in actual if key(o) not in keep and o["kind"] != "PersistentVolumeClaim"]
+    return [
+        o for o in actual if kind_and_name(o) not in keep and o["kind"] != "PersistentVolumeClaim"
+    ]

@@ -15,10 +15,10 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.client.rest import RestApi
-from wherry.stack.model import PULLED, SERVICE, Stack, Workload, containers
-from wherry.stack.names import digest, printable
-from wherry.stack.nodes import candidates
-from wherry.stack.progress import statuses
+from wherry.stack.model import PULLED, SERVICE, Stack, StackWorkload, service_containers
+from wherry.stack.names import digest, escape_unprintable
+from wherry.stack.nodes import candidate_nodes
+from wherry.stack.progress import container_statuses
 from wherry.stack.waiting import pull_failure
 
 _PULL: Final = "wherry.io/stack-pull"
@@ -29,7 +29,7 @@ _Pull = tuple[str, str]
 """An image, and the node that is to pull it."""
 
 
-async def pull(
+async def pull_images(
     api: RestApi,
     stack: Stack,
     nodes: Sequence[Object],
@@ -45,50 +45,60 @@ async def pull(
     Raises:
         ConfigError: a node cannot pull an image.
     """
-    wanted = {it: None for workload in stack.workloads for it in _pulls(workload, nodes, pods)}
+    wanted = {
+        it: None for workload in stack.workloads for it in _image_node_pairs(workload, nodes, pods)
+    }
     jobs: dict[str, _Pull] = {}
     try:
         for image, node in wanted:
-            body = json.dumps(_job(image, node, timeout_s)).encode()
+            body = json.dumps(_pull_job(image, node, timeout_s)).encode()
             made = json.loads(await api.create(kinds.JOB, body, stack.name))
             jobs[made["metadata"]["name"]] = image, node
-        ids = await _image_ids(api, stack.name, jobs, say, timeout_s)
+        ids = await _await_image_ids(api, stack.name, jobs, say, timeout_s)
     finally:
         for name in jobs:
             with suppress(NotFoundError):
                 await api.delete(kinds.JOB, name, stack.name, propagation="Background")
     for workload in stack.workloads:
-        if stale := _stale(workload, pods, ids):
+        if stale := _outdated_containers(workload, pods, ids):
             workload.object["spec"]["template"]["metadata"]["annotations"][PULLED] = digest(stale)
 
 
-def _own(workload: Workload, pods: Sequence[Object]) -> list[Object]:
+def _workload_pods(workload: StackWorkload, pods: Sequence[Object]) -> list[Object]:
     return [pod for pod in pods if pod["metadata"]["labels"].get(SERVICE) == workload.name]
 
 
-def _pulls(workload: Workload, nodes: Sequence[Object], pods: Sequence[Object]) -> list[_Pull]:
+def _image_node_pairs(
+    workload: StackWorkload, nodes: Sequence[Object], pods: Sequence[Object]
+) -> list[_Pull]:
     """Return (image, node) for each image of a workload and each node its next pod may run on."""
-    names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
-    if any("persistentVolumeClaim" in it for it in workload.pod.get("volumes", ())):
-        here = {pod["spec"].get("nodeName") for pod in _own(workload, pods)}
+    names = [node["metadata"]["name"] for node in candidate_nodes(workload.pod_spec, nodes)]
+    if any("persistentVolumeClaim" in it for it in workload.pod_spec.get("volumes", ())):
+        here = {pod["spec"].get("nodeName") for pod in _workload_pods(workload, pods)}
         names = [name for name in names if name in here] or names
-    images = [it["image"] for it in containers(workload.pod) if it["imagePullPolicy"] != "Never"]
+    images = [
+        it["image"]
+        for it in service_containers(workload.pod_spec)
+        if it["imagePullPolicy"] != "Never"
+    ]
     return [(image, name) for image in images if "@" not in image for name in names]
 
 
-def _stale(workload: Workload, pods: Sequence[Object], ids: Mapping[_Pull, str]) -> list[list[str]]:
+def _outdated_containers(
+    workload: StackWorkload, pods: Sequence[Object], ids: Mapping[_Pull, str]
+) -> list[list[str]]:
     """Return [pod name, running image ID, pulled image ID] for each outdated container."""
-    images = {it["name"]: it["image"] for it in containers(workload.pod)}
+    images = {it["name"]: it["image"] for it in service_containers(workload.pod_spec)}
     return [
         [pod["metadata"]["name"], status["imageID"], new]
-        for pod in _own(workload, pods)
-        for status in statuses(pod)
+        for pod in _workload_pods(workload, pods)
+        for status in container_statuses(pod)
         if (new := ids.get((images.get(status["name"], ""), pod["spec"].get("nodeName", ""))))
         and status.get("imageID", "") not in ("", new)
     ]
 
 
-def _job(image: str, node: str, timeout_s: float) -> Object:
+def _pull_job(image: str, node: str, timeout_s: float) -> Object:
     container = {
         "name": "pull",
         "image": image,
@@ -111,7 +121,7 @@ def _job(image: str, node: str, timeout_s: float) -> Object:
     return {"metadata": {"generateName": "pull-"}, "spec": spec}
 
 
-async def _image_ids(
+async def _await_image_ids(
     api: RestApi,
     namespace: str,
     jobs: Mapping[str, _Pull],
@@ -122,7 +132,7 @@ async def _image_ids(
     deadline = asyncio.get_running_loop().time() + timeout_s
     while missing := [it for it in jobs.values() if it not in ids]:
         if asyncio.get_running_loop().time() > deadline:
-            raise _failed(missing[0], f"not done after {timeout_s:g} s")
+            raise _pull_failed_error(missing[0], f"not done after {timeout_s:g} s")
         await asyncio.sleep(_POLL_S)
         pods = map(json.loads, (await api.list(kinds.POD, namespace, labels=_PULL)).items)
         events = [json.loads(it) for it in (await api.list(kinds.EVENT, namespace)).items]
@@ -130,17 +140,19 @@ async def _image_ids(
             which = jobs.get(pod["metadata"]["labels"].get("batch.kubernetes.io/job-name", ""))
             if which not in missing or which is None:
                 continue
-            if found := next((it["imageID"] for it in statuses(pod) if it.get("imageID")), ""):
+            if found := next(
+                (it["imageID"] for it in container_statuses(pod) if it.get("imageID")), ""
+            ):
                 ids[which] = found
                 say(f"{which[0]} pulled on {which[1]}")
             elif why := pull_failure(pod, events):
-                raise _failed(which, why)
+                raise _pull_failed_error(which, why)
     return ids
 
 
-def _failed(which: _Pull, why: str) -> ConfigError:
+def _pull_failed_error(which: _Pull, why: str) -> ConfigError:
     image, node = which
     return ConfigError(
-        printable(f"the stack was not deployed: {node} did not pull {image}: {why}")
+        escape_unprintable(f"the stack was not deployed: {node} did not pull {image}: {why}")
         + "\n--pull leaves out the services with `pull_policy: never`"
     )

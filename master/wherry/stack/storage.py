@@ -15,8 +15,8 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from wherry.api import Object
-from wherry.stack.model import Stack, containers
-from wherry.stack.mounts import is_of_system
+from wherry.stack.model import Stack, service_containers
+from wherry.stack.mounts import is_system_path
 
 REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _NODE_KEYS: Final = ("metadata.name", "kubernetes.io/hostname")
@@ -27,7 +27,7 @@ REMEDY: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Storage:
+class _MountStorage:
     """The storage behind a mount: the path `inner` within `source`, such as a claim.
 
     Only `durable` storage holds users' data.
@@ -41,10 +41,10 @@ class _Storage:
         return f"{self.inner} in {self.source}" if self.inner.parts else self.source
 
 
-_Mounts = Mapping[PurePosixPath, _Storage]
+_Mounts = Mapping[PurePosixPath, _MountStorage]
 
 
-def changes(
+def find_storage_changes(
     stack: Stack, actual: Iterable[Object], claims: Collection[str], allowed: Collection[str]
 ) -> list[str]:
     """Return a line for each mount whose storage would change, except in the services `allowed`.
@@ -55,35 +55,43 @@ def changes(
         claims: The names of the stack's claims in the cluster.
         allowed: The containers named by `--change-storage`.
     """
-    before = dict(it for obj in actual for it in _by_container(obj["spec"]["template"]["spec"]))
-    after = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
+    before = dict(
+        it for obj in actual for it in _mounts_by_container(obj["spec"]["template"]["spec"])
+    )
+    after = dict(
+        it for workload in stack.workloads for it in _mounts_by_container(workload.pod_spec)
+    )
     lines: list[str] = []
     for name, mounts in after.items():
         if name not in allowed:
-            found = _compare(before[name], mounts) if name in before else ()
+            found = _compare_mounts(before[name], mounts) if name in before else ()
             lines += [f"service {name}: {line}" for line in found]
-    return lines or [*_abandoned(stack, claims, allowed)]
+    return lines or [*_abandoned_claim_errors(stack, claims, allowed)]
 
 
 def has_data_on_node(pod: Object) -> bool:
     """Tell whether a pod spec mounts a hostPath other than system paths like `/dev` or `/proc`."""
     paths = [it["hostPath"]["path"] for it in pod.get("volumes", ()) if "hostPath" in it]
-    return not all(map(is_of_system, paths))
+    return not all(map(is_system_path, paths))
 
 
-def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) -> Iterator[str]:
+def _abandoned_claim_errors(
+    stack: Stack, claims: Collection[str], allowed: Collection[str]
+) -> Iterator[str]:
     """Yield an error for each mount that would get a new claim while an unused one has its data.
 
     That happens after `wherry stack rm` and an edit of the Compose file.
     """
     unused = {name for name in claims if ("PersistentVolumeClaim", name) not in stack.objects}
-    mounts = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
+    mounts = dict(
+        it for workload in stack.workloads for it in _mounts_by_container(workload.pod_spec)
+    )
     for claim, earlier in stack.earlier.items():
         users = [
             (name, path)
             for name, own in mounts.items()
             for path, found in own.items()
-            if found.source == _claim(claim)
+            if found.source == _describe_claim(claim)
         ]
         old = ", ".join(sorted(unused & earlier))
         if old and claim not in claims and not any(name in allowed for name, _ in users):
@@ -91,13 +99,13 @@ def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) 
                 yield f"service {name}: {path} would be in the new PVC {claim}, and not in {old}"
 
 
-def _claim(name: str) -> str:
+def _describe_claim(name: str) -> str:
     return f"the PVC {name}"
 
 
-def _compare(before: _Mounts, after: _Mounts) -> Iterator[str]:
+def _compare_mounts(before: _Mounts, after: _Mounts) -> Iterator[str]:
     for path in sorted({*before, *after}):
-        old, new = _at(before, path), _at(after, path)
+        old, new = _storage_at_path(before, path), _storage_at_path(after, path)
         if old is None or old == new:
             continue
         if path not in after:  # the same storage may be mounted at another path instead
@@ -111,20 +119,20 @@ def _compare(before: _Mounts, after: _Mounts) -> Iterator[str]:
             yield f"{path} is {old}, and would be {new or 'a folder of the image'}"
 
 
-def _at(mounts: _Mounts, path: PurePosixPath) -> _Storage | None:
+def _storage_at_path(mounts: _Mounts, path: PurePosixPath) -> _MountStorage | None:
     for target in (path, *path.parents):
         if found := mounts.get(target):
             return replace(found, inner=found.inner / path.relative_to(target))
     return None
 
 
-def _by_container(pod: Object) -> Iterator[tuple[str, _Mounts]]:
+def _mounts_by_container(pod: Object) -> Iterator[tuple[str, _Mounts]]:
     volumes = {volume["name"]: volume for volume in pod.get("volumes", ())}
-    for container in containers(pod):
+    for container in service_containers(pod):
         yield (
             container["name"],
             {
-                PurePosixPath(it["mountPath"]): _storage(
+                PurePosixPath(it["mountPath"]): _storage_of_volume(
                     volumes[it["name"]], it.get("subPath", ""), pod
                 )
                 for it in container.get("volumeMounts", ())
@@ -132,20 +140,24 @@ def _by_container(pod: Object) -> Iterator[tuple[str, _Mounts]]:
         )
 
 
-def _storage(volume: Object, sub_path: str, pod: Object) -> _Storage:
+def _storage_of_volume(volume: Object, sub_path: str, pod: Object) -> _MountStorage:
     inner = PurePosixPath(sub_path)
     match volume:
         case {"persistentVolumeClaim": {"claimName": name}}:
-            return _Storage(_claim(name), inner, durable=True)
+            return _MountStorage(_describe_claim(name), inner, durable=True)
         case {"nfs": {"server": server, "path": path}}:
-            return _Storage(f"the NFS server {server}", path / inner, durable=True)
-        case {"hostPath": {"path": path}} if is_of_system(path):
-            return _Storage("its node", path / inner)
+            return _MountStorage(f"the NFS server {server}", path / inner, durable=True)
+        case {"hostPath": {"path": path}} if is_system_path(path):
+            return _MountStorage("its node", path / inner)
         case {"hostPath": {"path": path}}:
             node = pinned_node(pod)
-            return _Storage(f"the node {node}" if node else "its node", path / inner, durable=True)
+            return _MountStorage(
+                f"the node {node}" if node else "its node", path / inner, durable=True
+            )
         case _:
-            return _Storage("a temporary folder" if "emptyDir" in volume else "a copy of files")
+            return _MountStorage(
+                "a temporary folder" if "emptyDir" in volume else "a copy of files"
+            )
 
 
 def pinned_node(pod: Object) -> str:

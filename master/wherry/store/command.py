@@ -14,39 +14,39 @@ from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.store.backup.flags import SnapshotFlags
 from wherry.store.backup.saver import ScheduledSnapshots
 from wherry.store.etcd.server import EtcdServer
 from wherry.store.etcd.service import EtcdOptions
-from wherry.store.members.join import join
+from wherry.store.members.join import request_admission
 from wherry.store.members.membership import cluster_id
-from wherry.store.metrics import register
-from wherry.store.mvcc.compaction import Compaction
-from wherry.store.quota.upkeep import Upkeep, memory_limit_bytes
-from wherry.store.raft.disk import CorruptError, Directory
+from wherry.store.metrics import register_metrics
+from wherry.store.mvcc.compaction import CompactionPolicy
+from wherry.store.quota.upkeep import MemberUpkeep, memory_limit_bytes
+from wherry.store.raft.disk import CorruptError, DirectoryDisk
 from wherry.store.raft.divergence import DivergedError
-from wherry.store.raft.machine import Joined, RaftConfig
-from wherry.store.raft.record import identity
+from wherry.store.raft.machine import JoinResult, RaftConfig
+from wherry.store.raft.record import read_wal_meta
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets, parse_cluster
+from wherry.store.rpc.net import SocketNetwork, parse_cluster
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.pin import pin_file, read_pin, write_pin
-from wherry.store.rpc.renewal import keep_renewed
+from wherry.store.rpc.renewal import reload_certificates_forever
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
-from wherry.store.tools.diverged import set_aside
-from wherry.system.memory import give_back
+from wherry.store.tools.diverged import move_diverged_aside
+from wherry.system.memory import trim_heap
 
 _TIDY_S: Final = 2.0
 _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class StoreFlags:
     """The flags of `wherry store`, under etcd's names."""
 
     name: Annotated[str, "This member; one of --initial-cluster."] = "master-1"
@@ -96,23 +96,23 @@ class Flags:
 
 
 @process_command("store", health_port=2382, cls=StoreCommand)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: StoreFlags) -> None:
     """Run a member of the replicated key-value store, or administer one with a subcommand."""
     if click.get_current_context().invoked_subcommand is not None:
         return
     name, snapshots = flags.name, flags.snapshots
     snapshots_in = snapshots.snapshot_dir or flags.data_dir.absolute().parent / "snapshots"
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         peers = parse_cluster(flags.initial_cluster or f"{name}={flags.listen_peer}")
         tls = _tls_files(flags.ca_file, flags.cert_file, flags.key_file)
-        disk = Directory(flags.data_dir)
-        network, peer_network = _networks(tls, runtime.clock)
+        disk = DirectoryDisk(flags.data_dir)
+        network, peer_network = _client_and_peer_networks(tls, runtime.clock)
         others = {member: address for member, address in peers.items() if member != name}
         address = peers.get(name, flags.listen_peer)
-        cluster, joined = _written(disk)
-        if flags.initial_cluster_state == "existing" and identity(disk) is None:
-            cluster, joined = await _admitted(flags, runtime, peer_network, others, address)
+        cluster, joined = _read_stored_identity(disk)
+        if flags.initial_cluster_state == "existing" and read_wal_meta(disk) is None:
+            cluster, joined = await _join_cluster(flags, runtime, peer_network, others, address)
         names = tuple(sorted(peers))
         config = RaftConfig(
             name=name,
@@ -138,15 +138,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             link,
             runtime.clock,
             runtime.rng,
-            Compaction(flags.compaction_interval, flags.compaction_retain),
+            CompactionPolicy(flags.compaction_interval, flags.compaction_retain),
             free_bytes=disk.free_bytes,
             publish=page.publish,
         )
-        upkeep = Upkeep(replica, disk, flags.quota_backend_bytes, memory_limit_bytes())
+        upkeep = MemberUpkeep(replica, disk, flags.quota_backend_bytes, memory_limit_bytes())
         local = f"unix://{flags.socket}"
         server = StoreServer(replica, network, [local, *filter(None, [flags.listen_client_rpc])])
-        register(replica)
-        upkeep.register(runtime.health)
+        register_metrics(replica)
+        upkeep.register_health_checks(runtime.health)
         store = StoreClient([local], network, runtime.rng)
         saving = ScheduledSnapshots(
             replica,
@@ -162,11 +162,11 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(server.run())
                 tasks.create_task(upkeep.run())
-                tasks.create_task(_settle(replica))
-                tasks.create_task(_tidy(replica))
+                tasks.create_task(_freeze_gc_when_ready(replica))
+                tasks.create_task(_release_memory_periodically(replica))
                 tasks.create_task(saving.run())
                 if tls is not None:
-                    tasks.create_task(keep_renewed(tls, network, peer_network))
+                    tasks.create_task(reload_certificates_forever(tls, network, peer_network))
                 if flags.listen_etcd:
                     options = EtcdOptions(
                         flags.listen_etcd, None if flags.etcd_plaintext else tls, peers
@@ -178,20 +178,26 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             page.close()
             disk.close()
 
-    run(lambda runtime: _naming(flags.data_dir, name, main(runtime)), process)
+    run(lambda runtime: _with_directory_in_errors(flags.data_dir, name, main(runtime)), process)
 
 
-async def _admitted(
-    flags: Flags, runtime: Runtime, network: Sockets, others: dict[str, str], address: str
-) -> tuple[str, Joined]:
+async def _join_cluster(
+    flags: StoreFlags,
+    runtime: ProcessRuntime,
+    network: SocketNetwork,
+    others: dict[str, str],
+    address: str,
+) -> tuple[str, JoinResult]:
     """Ask the other members until one admits this member; return cluster id and membership."""
     runtime.health.add_check("raft", lambda: "no member of the cluster has admitted it yet")
     asked, before = list(others.values()), read_pin(pin_file(flags.socket))
-    welcome = await join(network, asked, flags.name, address, runtime.rng, prefer=before)
-    return welcome.cluster, Joined(welcome.id, welcome.base)
+    welcome = await request_admission(
+        network, asked, flags.name, address, runtime.rng, prefer=before
+    )
+    return welcome.cluster, JoinResult(welcome.id, welcome.base)
 
 
-async def _naming(directory: Path, name: str, serving: Awaitable[None]) -> None:
+async def _with_directory_in_errors(directory: Path, name: str, serving: Awaitable[None]) -> None:
     """Await `serving`, adding the data directory's path to a `CorruptError`.
 
     After a `DivergedError`, the directory is set aside before the error is raised.
@@ -200,30 +206,32 @@ async def _naming(directory: Path, name: str, serving: Awaitable[None]) -> None:
     try:
         await serving
     except* (CorruptError, DivergedError) as group:
-        damage = _first(group)
+        damage = _first_leaf_error(group)
     if isinstance(damage, DivergedError):
-        raise set_aside(directory, name, damage) from damage
+        raise move_diverged_aside(directory, name, damage) from damage
     if damage is not None:
         raise CorruptError(f"{directory}: {damage}") from damage
 
 
-def _first(error: BaseException) -> BaseException:
-    return _first(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+def _first_leaf_error(error: BaseException) -> BaseException:
+    return (
+        _first_leaf_error(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+    )
 
 
-def _written(disk: Directory) -> tuple[str, Joined | None]:
+def _read_stored_identity(disk: DirectoryDisk) -> tuple[str, JoinResult | None]:
     """Return the cluster id and join record stored in the data directory; "" and None if new.
 
     These win over the flags: a cluster that was restored, recovered or joined later has another
     identity than the flags imply.
     """
-    meta = identity(disk)
+    meta = read_wal_meta(disk)
     if meta is None:
         return "", None
-    return meta.cluster, Joined(meta.id, meta.base) if meta.base else None
+    return meta.cluster, JoinResult(meta.id, meta.base) if meta.base else None
 
 
-async def _settle(replica: Replica) -> None:
+async def _freeze_gc_when_ready(replica: Replica) -> None:
     """Once the replica is ready, `gc.freeze()` its state, so Python's collector skips it."""
     while not replica.ready:  # noqa: ASYNC110  # it may cease and begin to be
         await asyncio.sleep(0.1)
@@ -231,7 +239,7 @@ async def _settle(replica: Replica) -> None:
     gc.freeze()
 
 
-async def _tidy(replica: Replica) -> None:
+async def _release_memory_periodically(replica: Replica) -> None:
     """Periodically return to the OS the memory freed by compaction and by log truncation.
 
     After a compaction it waits for the sweep to end, since memory that is freed later would
@@ -247,7 +255,7 @@ async def _tidy(replica: Replica) -> None:
         if (state.compact_revision != given and (state.swept or late)) or (shrunk and late):
             given = state.compact_revision if state.swept else given
             shrunk, since = False, 0
-            await asyncio.to_thread(give_back)
+            await asyncio.to_thread(trim_heap)
 
 
 def _tls_files(ca: Path | None, cert: Path | None, key: Path | None) -> TlsFiles | None:
@@ -258,17 +266,19 @@ def _tls_files(ca: Path | None, cert: Path | None, key: Path | None) -> TlsFiles
     return TlsFiles(cert, key, ca)
 
 
-def _networks(tls: TlsFiles | None, clock: Clock) -> tuple[Sockets, Sockets]:
+def _client_and_peer_networks(
+    tls: TlsFiles | None, clock: Clock
+) -> tuple[SocketNetwork, SocketNetwork]:
     """Return the network for clients, and the network between members.
 
     A member's certificate must name the member, whatever address it is reached at: the link
     checks that, so the host name is not checked below it.
     """
     if tls is None:
-        return Sockets(), Sockets()
+        return SocketNetwork(), SocketNetwork()
     server = server_context(tls)
     trust = PeerTrust(tls.ca, clock)
     return (
-        Sockets(server, client_context(tls), trust),
-        Sockets(server, client_context(tls, check_hostname=False), trust),
+        SocketNetwork(server, client_context(tls), trust),
+        SocketNetwork(server, client_context(tls, check_hostname=False), trust),
     )

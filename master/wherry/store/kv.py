@@ -56,7 +56,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
     lease: int = 0
 
 
-class Target(StrEnum):
+class CompareTarget(StrEnum):
     """The field that a comparison reads. An absent key has version, create and mod revision 0."""
 
     VERSION = "version"
@@ -74,7 +74,7 @@ class Compare(msgspec.Struct, frozen=True, gc=False):
     """
 
     key: bytes
-    target: Target
+    target: CompareTarget
     op: str
     operand: int | bytes
     end: bytes | None = None
@@ -108,7 +108,7 @@ class Range(msgspec.Struct, frozen=True, gc=False):
     count_only: bool = False
 
 
-class Nested(msgspec.Struct, frozen=True):
+class NestedTxn(msgspec.Struct, frozen=True):
     """A transaction inside another transaction.
 
     Its comparisons look at what was there before the outer one wrote anything; its writes are
@@ -120,7 +120,7 @@ class Nested(msgspec.Struct, frozen=True):
     failure: Sequence["Op"] = ()
 
 
-Op = Put | DeleteRange | Range | Nested
+Op = Put | DeleteRange | Range | NestedTxn
 
 
 class RangeResult(msgspec.Struct, frozen=True):

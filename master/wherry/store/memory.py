@@ -30,8 +30,8 @@ from wherry.store.mvcc.entry import (
     Revoke,
     Transacted,
     encode_command,
-    refusal,
-    transaction,
+    refusal_error,
+    transaction_command,
     txn_result,
 )
 from wherry.store.mvcc.lessor import Lessor
@@ -56,27 +56,27 @@ class MemoryStore:
     def _apply(self, command: Command) -> Outcome:
         if self._closed:
             raise UnavailableError("the store is closed")
-        self._expire()
+        self._expire_leases()
         outcome = self.state.apply(encode_command(command))
-        self._applied()
+        self._after_apply()
         if isinstance(outcome, Refused):
-            raise refusal(outcome)
+            raise refusal_error(outcome)
         return outcome
 
-    def _applied(self) -> None:
-        while self.state.sweep():
+    def _after_apply(self) -> None:
+        while self.state.sweep_compacted():
             pass
-        self._hub.advance()
+        self._hub.notify_watchers()
         self._lessor.sync(self.state.leases, self.state.lease_epoch, self._clock.monotonic())
-        self._arm()
+        self._arm_lease_timer()
 
-    def _expire(self) -> None:
-        over = self._lessor.expired(self._clock.monotonic())
+    def _expire_leases(self) -> None:
+        over = self._lessor.expired_leases(self._clock.monotonic())
         if over:
             self.state.apply(encode_command(Expire(tuple(over))))
-            self._applied()
+            self._after_apply()
 
-    def _arm(self) -> None:
+    def _arm_lease_timer(self) -> None:
         """Set the timer for the next lease expiry."""
         if self._timer is not None:
             self._timer.cancel()
@@ -88,8 +88,8 @@ class MemoryStore:
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._expire()
-        self._arm()
+        self._expire_leases()
+        self._arm_lease_timer()
 
     async def range(
         self,
@@ -99,13 +99,13 @@ class MemoryStore:
     ) -> RangeResult:
         if self._closed:
             raise UnavailableError("the store is closed")
-        self._expire()
+        self._expire_leases()
         return self.state.range(request)
 
     def known_revision(self) -> int:
         if self._closed:
             return 0
-        self._expire()
+        self._expire_leases()
         return self.state.revision
 
     async def txn(
@@ -114,7 +114,7 @@ class MemoryStore:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        outcome = self._apply(transaction(NOBODY, compares, success, failure))
+        outcome = self._apply(transaction_command(NOBODY, compares, success, failure))
         if not isinstance(outcome, Transacted):
             raise TypeError(f"a transaction gave {outcome!r}")
         return txn_result(outcome)
@@ -125,7 +125,7 @@ class MemoryStore:
         watcher = self._hub.watch(key, end, revision)
         try:
             while True:
-                yield await watcher.next(progress_s)
+                yield await watcher.next_batch(progress_s)
         finally:
             watcher.close()
 
@@ -136,12 +136,12 @@ class MemoryStore:
         return outcome.lease
 
     async def lease_keepalive(self, lease: int) -> int:
-        self._expire()
+        self._expire_leases()
         one = self.state.leases.get(lease)
         if one is None:
             raise LeaseNotFoundError("etcdserver: requested lease not found")
         self._lessor.renew(lease, one, self._clock.monotonic())
-        self._arm()
+        self._arm_lease_timer()
         return one.ttl_s
 
     async def lease_revoke(self, lease: int) -> None:

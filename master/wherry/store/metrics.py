@@ -11,11 +11,11 @@ from wherry.store.replica import Replica
 _GAUGES: Final[tuple[tuple[str, str, Callable[[Replica], float]], ...]] = (
     ("etcd_server_has_leader", "1 if a leader is known.", lambda r: r.node.leader is not None),
     ("etcd_server_is_leader", "1 if this member is the leader.", lambda r: r.node.is_leader),
-    ("etcd_server_proposals_committed_total", "Committed entries.", lambda r: r.node.commit),
-    ("etcd_server_proposals_applied_total", "Applied entries.", lambda r: r.node.applied),
+    ("etcd_server_proposals_committed_total", "Committed entries.", lambda r: r.node.commit_index),
+    ("etcd_server_proposals_applied_total", "Applied entries.", lambda r: r.node.applied_index),
     ("etcd_debugging_mvcc_current_revision", "Revision.", lambda r: r.state.revision),
     ("etcd_debugging_mvcc_compact_revision", "Compacted.", lambda r: r.state.compact_revision),
-    ("etcd_debugging_mvcc_keys_total", "Keys that exist.", lambda r: r.state.live_count),
+    ("etcd_debugging_mvcc_keys_total", "Keys that exist.", lambda r: r.state.live_key_count),
     ("etcd_mvcc_db_total_size_in_use_in_bytes", "Keys, values.", lambda r: r.state.size_bytes),
     (
         "etcd_mvcc_db_total_size_in_bytes",
@@ -30,13 +30,13 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[Replica], float]], ...]] = (
     (
         "wherry_store_refusing_writes",
         "1 if the store is out of space.",
-        lambda r: r.shortage.refusing,
+        lambda r: r.shortage.refuses_writes,
     ),
     ("wherry_store_leases", "Leases that exist.", lambda r: len(r.state.leases)),
 )
 
 
-def register(replica: Replica) -> None:
+def register_metrics(replica: Replica) -> None:
     """Register the Prometheus gauges of `replica` for this process's `/metrics`."""
     for name, text, read in _GAUGES:
         Gauge(name, text).set_function(functools.partial(read, replica))

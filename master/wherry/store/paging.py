@@ -2,8 +2,8 @@
 
 A range is limited by keys, but a message by bytes, and a value may have 1.5 MiB. Wherry's store
 therefore ends an answer at `PAGE_BYTES` and sets `more`, and its client asks for the rest
-(`read_whole`). etcd has no such budget, so a caller that walks a whole kind chooses the number of
-keys from the sizes that it has seen (`pages`). That also bounds what the caller holds at once.
+(`read_all_pages`). etcd has no such budget, so a caller that walks a whole kind chooses the number of
+keys from the sizes that it has seen (`iter_pages`). That also bounds what the caller holds at once.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -21,7 +21,7 @@ _GROWTH: Final = 4
 Read = Callable[[Range], Awaitable[RangeResult]]
 
 
-async def read_whole(read: Read, request: Range) -> RangeResult:
+async def read_all_pages(read: Read, request: Range) -> RangeResult:
     """Call `read` page by page at one revision, and return the whole result of `request`.
 
     Raises:
@@ -33,7 +33,7 @@ async def read_whole(read: Read, request: Range) -> RangeResult:
         try:
             while page.more and page.kvs and len(kvs) != request.limit:
                 left = request.limit and request.limit - len(kvs)
-                page = await read(_rest(request, first, page, left))
+                page = await read(_next_page_request(request, first, page, left))
                 kvs += page.kvs
         except (CompactedError, FutureRevisionError):
             if request.revision:
@@ -42,7 +42,7 @@ async def read_whole(read: Read, request: Range) -> RangeResult:
         return first if page is first else RangeResult(first.revision, kvs, first.count, page.more)
 
 
-async def pages(
+async def iter_pages(
     read: Read, key: bytes, end: bytes, revision: int = 0
 ) -> AsyncGenerator[RangeResult, None]:
     """Yield [key, end) as of `revision` (0: the current one) in pages of about `PAGE_BYTES`.
@@ -68,10 +68,10 @@ async def pages(
             return
         size = sum(len(kv.key) + len(kv.value) for kv in page.kvs)
         fitting = min(len(page.kvs) * PAGE_BYTES // size, request.limit * _GROWTH, _MAX_KEYS)
-        request = _rest(request, page, page, max(_FEWEST_KEYS, fitting))
+        request = _next_page_request(request, page, page, max(_FEWEST_KEYS, fitting))
 
 
-def _rest(request: Range, first: RangeResult, last: RangeResult, limit: int) -> Range:
+def _next_page_request(request: Range, first: RangeResult, last: RangeResult, limit: int) -> Range:
     """Return the request for the page after `last`, at the revision of the page `first`."""
     after = last.kvs[-1].key + b"\0"
     return replace(request, key=after, limit=limit, revision=request.revision or first.revision)

@@ -17,39 +17,39 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.store.mvcc.entry import Forget, encode_command
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 from wherry.store.replica import Replica
 
 _ANSWER_S: Final = 10.0
 
 
-async def purge(replica: Replica) -> None:
+async def purge_compacted(replica: Replica) -> None:
     """Replace this member's log segments and snapshots, so that no compacted value is left.
 
     Raises:
         UnavailableError: there is no leader.
     """
-    await _done(replica.read_index)
+    await _await_reply(replica.read_index)
     for session, _, results in replica.state.header().sessions:
         if results:
-            await _forget(replica, session)
+            await _close_session(replica, session)
     replica.node.begin_segment()
     for _ in range(2):
-        await _forget(replica, 0)  # no such session: an entry that changes nothing
-        await _done(replica.read_index)
+        await _close_session(replica, 0)  # no such session: an entry that changes nothing
+        await _await_reply(replica.read_index)
         await replica.node.take_snapshot()
 
 
-async def _forget(replica: Replica, session: int) -> None:
-    await _done(partial(replica.propose, encode_command(Forget(session))))
+async def _close_session(replica: Replica, session: int) -> None:
+    await _await_reply(partial(replica.propose, encode_command(Forget(session))))
 
 
-async def _done(ask: Callable[[Callable[[object], None]], None]) -> None:
+async def _await_reply(ask: Callable[[Callable[[object], None]], None]) -> None:
     replies = asyncio.Queue[object]()
     ask(replies.put_nowait)
     try:
         reply = await asyncio.wait_for(replies.get(), _ANSWER_S)
     except TimeoutError:
-        reply = Lost.UNKNOWN
-    if isinstance(reply, Lost):
+        reply = NoResult.UNKNOWN
+    if isinstance(reply, NoResult):
         raise UnavailableError(reply.value)

@@ -21,7 +21,7 @@ from random import Random
 import msgspec
 
 from wherry.api.clock import Clock
-from wherry.store.members.changes import Members, MovedReply, members_answer
+from wherry.store.members.changes import MembershipChanges, MovedReply, members_answer
 from wherry.store.members.membership import (
     AddMember,
     MemberInfo,
@@ -29,7 +29,7 @@ from wherry.store.members.membership import (
     RemoveMember,
     UpdateMember,
 )
-from wherry.store.mvcc.compaction import Compaction, Compactor
+from wherry.store.mvcc.compaction import CompactionPolicy, Compactor
 from wherry.store.mvcc.entry import (
     DISK_FULL,
     NO_SPACE,
@@ -46,28 +46,34 @@ from wherry.store.mvcc.entry import (
     Txn,
     decode_command,
     encode_command,
-    validate,
+    validate_command,
 )
 from wherry.store.mvcc.lessor import Lessor
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 from wherry.store.quota.space import (
     Quota,
-    Shortage,
-    Space,
-    room,
-    shortage,
+    SpaceShortage,
+    SpaceUsage,
+    assess_shortage,
+    classify_disk_space,
     snapshot_room_bytes,
     worth_compacting,
 )
 from wherry.store.raft.core import FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import Lost, RaftConfig
-from wherry.store.raft.message import Room
+from wherry.store.raft.machine import NoResult, RaftConfig
+from wherry.store.raft.message import DiskSpaceLevel
 from wherry.store.raft.node import RaftNode
 from wherry.store.rpc import messages
-from wherry.store.rpc.forwarding import Forwarder, index_answer, lease_answer, lost, result_answer
+from wherry.store.rpc.forwarding import (
+    Forwarder,
+    as_lost,
+    index_answer,
+    lease_answer,
+    result_answer,
+)
 
 log = logging.getLogger(__name__)
 _STEP_S = 0.1  # of the housekeeping ...
@@ -83,9 +89,9 @@ _FORWARDED = (
     | messages.LeaseGet
     | messages.ChangeMembers
 )
-OutcomeReply = Callable[[Outcome | Lost], None]
-IndexReply = Callable[[int | Lost], None]
-LeaseReply = Callable[[messages.LeaseState | Lost | None], None]
+OutcomeReply = Callable[[Outcome | NoResult], None]
+IndexReply = Callable[[int | NoResult], None]
+LeaseReply = Callable[[messages.LeaseState | NoResult | None], None]
 
 
 class Replica:
@@ -111,7 +117,7 @@ class Replica:
         link: PeerLink,
         clock: Clock,
         rng: Random,
-        compaction: Compaction | None = None,
+        compaction: CompactionPolicy | None = None,
         quota: Quota | None = None,
         free_bytes: Callable[[], int] | None = None,
         publish: Callable[[int], None] = lambda _revision: None,
@@ -126,21 +132,21 @@ class Replica:
             link,
             rng,
             on_applied=self._on_applied,
-            on_leader=self._on_leader,
-            on_members=self._show_revision,
+            on_leader=self._on_leader_change,
+            on_members=self._publish_revision,
             on_payload=self._on_payload,
-            on_join=lambda name, peer, reply: self._members.join(name, peer, reply),
+            on_join=lambda name, peer, reply: self._members.handle_join(name, peer, reply),
             now=clock.now,
             may_snapshot=self._may_snapshot,
         )
         self._forwarder = Forwarder(self.node, clock, rng)
-        self._members = Members(self.node, self._forwarder.ask, clock, rng)
+        self._members = MembershipChanges(self.node, self._forwarder.forward_request, clock, rng)
         self._clock = clock
-        self._compactor = Compactor(compaction or Compaction(), clock.monotonic())
+        self._compactor = Compactor(compaction or CompactionPolicy(), clock.monotonic())
         self.quota = quota or Quota()
         self.free_bytes = free_bytes
-        self.shortage = Shortage()
-        self.last_applied = 0  # as `node.applied`, but it outlives `run`
+        self.shortage = SpaceShortage()
+        self.last_applied = 0  # as `node.applied_index`, but it outlives `run`
         self._history_mark = (0, clock.monotonic())  # a revision, and when it was current
         self._old_alarms: tuple[int, set[tuple[int, int]]] = (0, set())  # a term, its first alarms
         self._publish = publish
@@ -167,7 +173,7 @@ class Replica:
         self, change: AddMember | PromoteMember | RemoveMember | UpdateMember, reply: MembersReply
     ) -> None:
         """Change the members, through the leader; `reply` gets them when that is committed."""
-        self._members.change(change, reply)
+        self._members.request_change(change, reply)
 
     def move_leader(self, member_id: int, reply: MovedReply) -> None:
         """Transfer leadership to a member, on the leader only; `reply` gets None on success."""
@@ -176,13 +182,13 @@ class Replica:
     @property
     def ready(self) -> bool:
         """Whether requests can be answered: a leader is known, its commits are applied."""
-        return self.node.ready
+        return self.node.is_ready
 
     def why_not_ready(self) -> str | None:
         """Return the reason that `/readyz` shows; None when ready."""
         if self.ready:
             return None
-        if self.node.leader is None and self.node.fresh:
+        if self.node.leader is None and self.node.has_fresh_disk:
             return "no leader yet: a new cluster needs all its members, once"
         return "no leader" if self.node.leader is None else "catching up with the leader"
 
@@ -191,7 +197,7 @@ class Replica:
 
         Return None if there are none.
         """
-        names = ", ".join(self.node.catching_up)
+        names = ", ".join(self.node.members_catching_up)
         if not names:
             return None
         return (
@@ -206,7 +212,7 @@ class Replica:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.node.run())
-                tasks.create_task(self._keep_house())
+                tasks.create_task(self._run_housekeeping())
         finally:
             self._publish(0)
             self.hub.close()
@@ -222,32 +228,32 @@ class Replica:
         parsed = decode_command(command)
         if isinstance(parsed, Expire):
             raise ValueError("etcdserver: only the leader ends leases")  # noqa: TRY004  # the client's fault
-        validate(parsed)
-        if self._refused(parsed, reply):
+        validate_command(parsed)
+        if self._refuse_if_no_space(parsed, reply):
             return
         if self.node.is_leader:
             self.node.propose(command, reply)
             return
 
-        def answered(answer: messages.Between | Lost) -> None:
-            reply(answer.outcome if isinstance(answer, messages.Result) else lost(answer))
+        def on_answer(answer: messages.Between | NoResult) -> None:
+            reply(answer.outcome if isinstance(answer, messages.Result) else as_lost(answer))
 
-        self._forwarder.ask(lambda number: messages.Propose(number, command), answered)
+        self._forwarder.forward_request(lambda number: messages.Propose(number, command), on_answer)
 
-    def _refused(self, command: Command, reply: OutcomeReply) -> bool:
+    def _refuse_if_no_space(self, command: Command, reply: OutcomeReply) -> bool:
         """Refuse a command for which there is no space; return whether it was refused."""
-        if self.shortage.refusing:
-            self.look_at_space()  # the next write after there is room succeeds
-        if not (isinstance(command, Txn | Transact) and self.shortage.refuses(command)):
+        if self.shortage.refuses_writes:
+            self.check_space()  # the next write after there is room succeeds
+        if not (isinstance(command, Txn | Transact) and self.shortage.refuses_command(command)):
             return False
         refusal = Refused(NO_SPACE, DISK_FULL if self.shortage.refuses_for_disk else OVER_QUOTA)
 
-        def caught_up(index: int | Lost) -> None:
+        def on_read_index(index: int | NoResult) -> None:
             # This may be the repetition of a command that was applied while there was space.
-            known = self.state.remembered(command.origin)
-            reply(index if isinstance(index, Lost) else known or refusal)
+            known = self.state.cached_outcome(command.origin)
+            reply(index if isinstance(index, NoResult) else known or refusal)
 
-        self.read_index(caught_up)
+        self.read_index(on_read_index)
         return True
 
     def read_index(self, reply: IndexReply) -> None:
@@ -256,39 +262,43 @@ class Replica:
             self.node.read_index(reply)
             return
 
-        def answered(answer: messages.Between | Lost) -> None:
+        def on_answer(answer: messages.Between | NoResult) -> None:
             if isinstance(answer, messages.Index):
                 self.node.when_applied(answer.index, reply)
             else:
-                reply(lost(answer))
+                reply(as_lost(answer))
 
-        self._forwarder.ask(
-            lambda number: messages.ReadIndex(number, self.node.following_term), answered
+        self._forwarder.forward_request(
+            lambda number: messages.ReadIndex(number, self.node.forwarded_read_term), on_answer
         )
 
-    def lease(self, lease: int, reply: LeaseReply, *, renew: bool) -> None:
+    def read_or_renew_lease(self, lease: int, reply: LeaseReply, *, renew: bool) -> None:
         """Read or renew a lease; `reply` gets None when there is no such lease.
 
         The leader first confirms that it still leads: a renewal that a deposed leader accepted
         would have no effect.
         """
         if self.node.is_leader:
-            self.node.read_index(lambda index: self._lease_here(lease, index, reply, renew=renew))
+            self.node.read_index(
+                lambda index: self._serve_lease_locally(lease, index, reply, renew=renew)
+            )
             return
 
-        def answered(answer: messages.Between | Lost) -> None:
+        def on_answer(answer: messages.Between | NoResult) -> None:
             if isinstance(answer, messages.LeaseState):
                 reply(answer)
             elif isinstance(answer, messages.Failed) and answer.code == messages.LEASE_NOT_FOUND:
                 reply(None)
             else:
-                reply(lost(answer))
+                reply(as_lost(answer))
 
         kind = messages.KeepAlive if renew else messages.LeaseGet
-        self._forwarder.ask(lambda number: kind(number, lease), answered)
+        self._forwarder.forward_request(lambda number: kind(number, lease), on_answer)
 
-    def _lease_here(self, lease: int, index: int | Lost, reply: LeaseReply, *, renew: bool) -> None:
-        if isinstance(index, Lost):
+    def _serve_lease_locally(
+        self, lease: int, index: int | NoResult, reply: LeaseReply, *, renew: bool
+    ) -> None:
+        if isinstance(index, NoResult):
             reply(index)
             return
         now = self._clock.monotonic()
@@ -311,15 +321,15 @@ class Replica:
             node.leader or "",
             sorted(one.key for one in self.members()),
             node.term,
-            node.commit,
-            node.applied,
+            node.commit_index,
+            node.applied_index,
             self.state.revision,
             self.state.compact_revision,
             node.log_length,
-            node.ready,
+            node.is_ready,
         )
 
-    async def hand_over(self, within_s: float = 1.0) -> None:
+    async def transfer_leadership(self, within_s: float = 1.0) -> None:
         """Transfer leadership before this member stops, if it leads and has a successor."""
         deadline = self._clock.monotonic() + within_s
         while (
@@ -328,7 +338,7 @@ class Replica:
             and self._clock.monotonic() < deadline
         ):
             self._led_elsewhere.clear()
-            asked = self.node.hand_over()
+            asked = self.node.transfer_leadership()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self.config.election_min_s if asked else _STEP_S):
                     await self._led_elsewhere.wait()
@@ -344,7 +354,7 @@ class Replica:
         if isinstance(message, _FORWARDED):
             self._on_forwarded(member, message)
             return
-        self._forwarder.take(message)
+        self._forwarder.handle_answer(message)
 
     def _on_forwarded(
         self,
@@ -357,64 +367,69 @@ class Replica:
     ) -> None:
         number = request.id
 
-        def answer(message: messages.Between) -> None:
-            self.node.send(member, messages.encode(message))
+        def send_answer(message: messages.Between) -> None:
+            self.node.send_payload(member, messages.encode(message))
 
         if not self.node.is_leader:  # a forwarded request is not forwarded again
-            answer(messages.Failed(number, messages.RETRY, Lost.NOT_LEADER.value))
+            send_answer(messages.Failed(number, messages.RETRY, NoResult.NOT_LEADER.value))
             return
         match request:
             case messages.Propose():
                 self._propose_forwarded(
-                    request.command, lambda got: answer(result_answer(number, got))
+                    request.command, lambda got: send_answer(result_answer(number, got))
                 )
             case messages.ReadIndex():
                 follower = FollowerTerm(member, request.term)
-                self.node.read_index(lambda got: answer(index_answer(number, got)), follower)
+                self.node.read_index(lambda got: send_answer(index_answer(number, got)), follower)
             case messages.KeepAlive() | messages.LeaseGet():
-                self.lease(
+                self.read_or_renew_lease(
                     request.lease,
-                    lambda got: answer(lease_answer(number, got)),
+                    lambda got: send_answer(lease_answer(number, got)),
                     renew=isinstance(request, messages.KeepAlive),
                 )
             case messages.ChangeMembers():
-                self._members.change(
+                self._members.request_change(
                     request.change,
-                    lambda got: answer(members_answer(number, got)),
+                    lambda got: send_answer(members_answer(number, got)),
                     passed_on=True,
                 )
 
     def _propose_forwarded(self, command: bytes, reply: OutcomeReply) -> None:
-        if not (self.shortage.refusing and self._refused(decode_command(command), reply)):
+        if not (
+            self.shortage.refuses_writes
+            and self._refuse_if_no_space(decode_command(command), reply)
+        ):
             self.node.propose(command, reply)
 
     # ---- after entries were applied, and from time to time
 
-    def _show_revision(self) -> None:
+    def _publish_revision(self) -> None:
         """Publish the revision in shared memory, or 0 unless this member is the sole voter.
 
         This must happen before any response is sent.
         """
-        self._publish(self.state.revision if self.node.alone else 0)
+        self._publish(self.state.revision if self.node.is_sole_voter_caught_up else 0)
 
-    def _on_leader(self) -> None:
-        self._show_revision()
+    def _on_leader_change(self) -> None:
+        self._publish_revision()
         self._led_elsewhere.set()
-        self._members.step()
-        self._forwarder.give_up()
-        self.look_at_space()
+        self._members.continue_pending()
+        self._forwarder.fail_stale_requests()
+        self.check_space()
 
     def _on_applied(self) -> None:
-        self._show_revision()
-        self.hub.advance()
-        self.state.sweep(max(0, self.node.applied - self.last_applied) + _SWEEP_AHEAD)
-        self._members.step()
-        self.last_applied = self.node.applied
-        if self.shortage.refusing or self.quota.exceeded(self.state.size_bytes):
-            self.look_at_space()
+        self._publish_revision()
+        self.hub.notify_watchers()
+        self.state.sweep_compacted(
+            max(0, self.node.applied_index - self.last_applied) + _SWEEP_AHEAD
+        )
+        self._members.continue_pending()
+        self.last_applied = self.node.applied_index
+        if self.shortage.refuses_writes or self.quota.is_exceeded(self.state.size_bytes):
+            self.check_space()
         if self.node.is_leader:
             self._sync_leases(self._clock.monotonic())
-            self._end_old_alarms()
+            self._clear_old_alarms()
 
     def _sync_leases(self, now: float) -> None:
         if self._leases_of_term != self.node.term:
@@ -422,52 +437,61 @@ class Replica:
             self._leases_of_term = self.node.term
         self._lessor.sync(self.state.leases, self.state.lease_epoch, now)
 
-    async def _keep_house(self) -> None:
+    async def _run_housekeeping(self) -> None:
         sweeping = False
         while True:
-            busy = self._forwarder.waiting or self._members.waiting or self.state.leases or sweeping
+            busy = (
+                self._forwarder.has_pending_requests
+                or self._members.has_pending_changes
+                or self.state.leases
+                or sweeping
+            )
             await asyncio.sleep(_STEP_S if busy else _IDLE_STEP_S)
             now = self._clock.monotonic()
-            self._forwarder.give_up()
-            self._members.step()
-            sweeping = self.state.sweep()
-            self.look_at_space()
-            self._shed_history(now)
-            if self.node.is_leader and self.node.ready:
+            self._forwarder.fail_stale_requests()
+            self._members.continue_pending()
+            sweeping = self.state.sweep_compacted()
+            self.check_space()
+            self._compact_near_quota(now)
+            if self.node.is_leader and self.node.is_ready:
                 self._sync_leases(now)
-                self._end_leases(now)
+                self._expire_leases(now)
                 self._compact(now)
-                self._end_old_alarms()
+                self._clear_old_alarms()
             else:
                 self._compactor.postpone(now)
 
-    def _end_leases(self, now: float) -> None:
-        over = self._lessor.expired(now)
+    def _expire_leases(self, now: float) -> None:
+        over = self._lessor.expired_leases(now)
         if over:
-            self._propose_own("expire", encode_command(Expire(tuple(over[:1000]))), now)
+            self._propose_housekeeping("expire", encode_command(Expire(tuple(over[:1000]))), now)
 
     def _compact(self, now: float) -> None:
-        revision = self._compactor.due(self.state, now)
+        revision = self._compactor.due_revision(self.state, now)
         if revision is not None:
-            self._propose_own("compact", encode_command(Compact(NOBODY, revision)), now)
+            self._propose_housekeeping("compact", encode_command(Compact(NOBODY, revision)), now)
 
     # ---- space
 
-    def look_at_space(self) -> None:
+    def check_space(self) -> None:
         """Measure data size and disk space, and update `shortage`, which refuses writes."""
         state, node = self.state, self.node
-        space = Space(
+        space = SpaceUsage(
             state.size_bytes,
             state.swept,
             self.config.segment_bytes,
             self.free_bytes() if self.free_bytes else None,
-            spare=node.spare,
+            spare=node.has_quorum_without_self,
             log_room_bytes=node.log_room_bytes,
         )
-        node.report_room(room(space))
-        if needed := node.needed_without(Room.LOW):
-            space = replace(space, needed_low=needed, needed_full=node.needed_without(Room.NONE))
-        self.shortage = shortage(self.quota, space, self.shortage)
+        node.report_disk_space(classify_disk_space(space))
+        if needed := node.full_disk_voters_needed(DiskSpaceLevel.LOW):
+            space = replace(
+                space,
+                needed_low=needed,
+                needed_full=node.full_disk_voters_needed(DiskSpaceLevel.NONE),
+            )
+        self.shortage = assess_shortage(self.quota, space, self.shortage)
 
     def _may_snapshot(self) -> bool:
         """Tell whether a due snapshot may be taken now.
@@ -479,9 +503,13 @@ class Replica:
         if not (self.state.swept or self.state.pins):
             return False
         needed = snapshot_room_bytes(self.state.size_bytes)
-        return self.free_bytes is None or self.free_bytes() > needed or self.node.spare
+        return (
+            self.free_bytes is None
+            or self.free_bytes() > needed
+            or self.node.has_quorum_without_self
+        )
 
-    def _shed_history(self, now: float) -> None:
+    def _compact_near_quota(self, now: float) -> None:
         """Compact early near the quota: a deletion frees nothing before it is compacted.
 
         Followers do so too, for their quota may be smaller than the leader's.
@@ -494,13 +522,13 @@ class Replica:
         if due and worth_compacting(self.quota, state.size_bytes, state.history_bytes(revision)):
             self.propose(encode_command(Compact(NOBODY, revision)), lambda _: None)
 
-    def _end_old_alarms(self) -> None:
+    def _clear_old_alarms(self) -> None:
         """Clear the NOSPACE alarms that this leader found when its term began.
 
         Leaders of older releases raise one for lack of space and never end it. If the cause
         lasts, `shortage` refuses writes in its place.
         """
-        if not self.node.ready:
+        if not self.node.is_ready:
             return
         if self._old_alarms[0] != self.node.term:
             found = {alarm for alarm in self.state.alarms if alarm[1] == NOSPACE}
@@ -509,29 +537,29 @@ class Replica:
         old &= self.state.alarms
         for member, kind in sorted(old):
             command = encode_command(Alarm(NOBODY, member, kind, active=False))
-            self._propose_own(f"alarm {member:x}", command, self._clock.monotonic())
+            self._propose_housekeeping(f"alarm {member:x}", command, self._clock.monotonic())
 
     @property
-    def alarmed(self) -> bool:
+    def has_nospace_alarm(self) -> bool:
         """Whether a NOSPACE alarm is raised that this member is not about to clear."""
         ending = self._old_alarms[1] if self.node.is_leader else set()
         return self.ready and any(kind == NOSPACE for _, kind in self.state.alarms - ending)
 
     def alarms(self) -> list[tuple[int, int]]:
         """Return (member, kind) of the alarms, with NOSPACE while this member refuses writes."""
-        own = {(self.member_id, NOSPACE)} if self.shortage.refusing else set()
+        own = {(self.member_id, NOSPACE)} if self.shortage.refuses_writes else set()
         return sorted(self.state.alarms | own)
 
-    def _propose_own(self, kind: str, command: bytes, now: float) -> None:
+    def _propose_housekeeping(self, kind: str, command: bytes, now: float) -> None:
         """Propose a housekeeping command, unless one of this `kind` is pending for under 1 s."""
         if now - self._proposed_at.get(kind, float("-inf")) < _PROPOSE_AGAIN_S:
             return
         self._proposed_at[kind] = now
 
-        def done(got: Outcome | Lost) -> None:
+        def on_result(got: Outcome | NoResult) -> None:
             if self._proposed_at.get(kind) == now:  # else it was proposed again meanwhile
                 del self._proposed_at[kind]
-            if isinstance(got, Lost):
+            if isinstance(got, NoResult):
                 log.info("proposal lost", extra={"kind": kind, "why": got.value})
 
-        self.node.propose(command, done)
+        self.node.propose(command, on_result)

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from wherry.api.errors import ConfigError
 from wherry.pki import trust
-from wherry.pki.bundle import entries
+from wherry.pki.bundle import split_pem_bundle
 from wherry.store.kv import Put, Range, Store
 from wherry.system.text import read_text
 
@@ -40,29 +40,36 @@ def fingerprints(*, authorities: bytes, signing_keys: bytes, tokens: str) -> Fin
     """
     found = {_digest(token.encode()): "token" for token in _JOIN_TOKEN.findall(tokens)}
     with suppress(ValueError, UnsupportedAlgorithm):
-        found |= {_of_key(each.public_key()): "ca" for each in trust.read(authorities)}
-    for entry in entries(signing_keys):
+        found |= {
+            _key_fingerprint(each.public_key()): "ca"
+            for each in trust.parse_certificates(authorities)
+        }
+    for entry in split_pem_bundle(signing_keys):
         with suppress(ValueError, TypeError, UnsupportedAlgorithm):
-            found[_of_key(load_pem_private_key(entry, None).public_key())] = "service-account"
+            found[_key_fingerprint(load_pem_private_key(entry, None).public_key())] = (
+                "service-account"
+            )
     return found
 
 
-def of_files(authorities: Path, signing_keys: Path | None, tokens: Path | None) -> Fingerprints:
+def file_fingerprints(
+    authorities: Path, signing_keys: Path | None, tokens: Path | None
+) -> Fingerprints:
     """Return the fingerprints of these files; one that cannot be read has none."""
 
-    def text(path: Path | None) -> str:
+    def read_or_empty(path: Path | None) -> str:
         with suppress(ConfigError):
             return read_text(path) if path else ""
         return ""
 
     return fingerprints(
-        authorities=text(authorities).encode(),
-        signing_keys=text(signing_keys).encode(),
-        tokens=text(tokens),
+        authorities=read_or_empty(authorities).encode(),
+        signing_keys=read_or_empty(signing_keys).encode(),
+        tokens=read_or_empty(tokens),
     )
 
 
-def _of_key(key: PublicKeyTypes) -> str:
+def _key_fingerprint(key: PublicKeyTypes) -> str:
     return _digest(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
 
 
@@ -70,7 +77,7 @@ def _digest(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-def among(held: Mapping[str, str], retired: Mapping[str, str]) -> list[str]:
+def find_retired_in_use(held: Mapping[str, str], retired: Mapping[str, str]) -> list[str]:
     """Return the names of the credentials that are `held` although they are `retired`."""
     return sorted({name for fingerprint, name in held.items() if fingerprint in retired})
 
@@ -83,7 +90,7 @@ def parse(data: bytes) -> Fingerprints:
         return {}
 
 
-def put(retired: Fingerprints) -> Put:
+def build_put_op(retired: Fingerprints) -> Put:
     """Return the operation that stores the whole list."""
     return Put(KEY, msgspec.json.encode(retired))
 

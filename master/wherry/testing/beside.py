@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.runtime.hollow.rules import KIT_RULES
-from wherry.agent.server.routes import listen
+from wherry.agent.server.routes import create_server
 from wherry.api.clock import Clock
 from wherry.api.conditions import find
 from wherry.api.errors import BadGatewayError
@@ -28,7 +28,7 @@ from wherry.client.api import Api
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.http import HttpServer
-from wherry.http.client import Connection
+from wherry.http.client import ClientConnection
 from wherry.pki.node import HOLLOW_NODES, NODES
 from wherry.pki.tls import client_context, server_context
 from wherry.scheduler.component import Scheduler, SchedulerConfig
@@ -40,7 +40,7 @@ _ACCOUNTS: Final = ("system:serviceaccounts", "system:serviceaccounts:kube-syste
 _decode_node = Decoder(Node)
 
 
-class _Delayed:
+class _DelayedDeleteApi:
     """An `Api` wrapper whose `delete` calls wait until the `asyncio.Event` `allowed` is set."""
 
     def __init__(self, api: Api, allowed: asyncio.Event) -> None:
@@ -55,7 +55,7 @@ class _Delayed:
         return await self._api.delete(*arguments, **options)
 
 
-class Beside:
+class InProcessComponents:
     """Runs controllers, scheduler and hollow nodes beside an API server, and dials those nodes.
 
     Args:
@@ -89,7 +89,7 @@ class Beside:
         self.collecting.set()
         self._pki = pki
         self._nodes = nodes
-        to_agents = pki.files("apiserver-kubelet-client")
+        to_agents = pki.issue_tls_files("apiserver-kubelet-client")
         self._dialer = TlsDialer(partial(client_context, to_agents, check_hostname=False))
         self._config = ControllerManagerConfig(
             "testing",
@@ -100,7 +100,7 @@ class Beside:
             signing_ca=pki.ca,
         )
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         """Connect to the listener that all hollow nodes share, on loopback.
 
         The port in `address`, taken from the Node, is ignored: each fork listens on another port.
@@ -113,34 +113,36 @@ class Beside:
     def start(self, server: ApiServer, spawn: Spawn, clock: Clock, rng: Random) -> None:
         """Start controllers, scheduler and hollow nodes; call this once `server` is ready."""
 
-        def api_of(name: str, *groups: str, manager: str = "") -> Api:
-            return server.in_process(User(name, (*groups, "system:authenticated")), manager)
+        def api_for_user(name: str, *groups: str, manager: str = "") -> Api:
+            return server.in_process_client(User(name, (*groups, "system:authenticated")), manager)
 
-        def acting_as(account: str) -> Api:  # impersonation changes no field manager
-            api = api_of(account, *_ACCOUNTS, manager=User(_MANAGER).component)
+        def api_for_account(account: str) -> Api:  # impersonation changes no field manager
+            api = api_for_user(account, *_ACCOUNTS, manager=User(_MANAGER).default_field_manager)
             is_collector = account.endswith(":generic-garbage-collector")
-            return cast("Api", _Delayed(api, self.collecting)) if is_collector else api
+            return cast("Api", _DelayedDeleteApi(api, self.collecting)) if is_collector else api
 
-        self._api = api_of(_MANAGER)
+        self._api = api_for_user(_MANAGER)
         self._manager = ControllerManager(
-            self._config, self._api, clock=clock, rng=rng, acting_as=acting_as
+            self._config, self._api, clock=clock, rng=rng, acting_as=api_for_account
         )
         spawn(self._manager.run())
         if self._nodes is not None:
             config = SchedulerConfig("testing", leader_elect=False)
-            spawn(Scheduler(config, api_of("system:kube-scheduler"), clock=clock, rng=rng).run())
+            spawn(
+                Scheduler(config, api_for_user("system:kube-scheduler"), clock=clock, rng=rng).run()
+            )
         if self._nodes:
             nodes = tuple(NodeIdentity(f"node-{number}", LOOPBACK) for number in range(self._nodes))
-            api = api_of(HOLLOW_NODES, NODES)
+            api = api_for_user(HOLLOW_NODES, NODES)
             self.fleet = HollowFleet(FleetConfig(nodes, rules=KIT_RULES), api, clock, rng)
             spawn(self.fleet.run())
-            tls = server_context(self._pki.files("hollow"), require_client=False)
+            tls = server_context(self._pki.issue_tls_files("hollow"), require_client=False)
             agents = self.fleet.agents.values()  # a view: a node that starts again has a new one
-            self.listener = listen(agents, api, clock, host=LOOPBACK, port=0, tls=tls)
+            self.listener = create_server(agents, api, clock, host=LOOPBACK, port=0, tls=tls)
 
     async def is_ready(self) -> bool:
         """Tell whether the controllers are running and all hollow nodes are Ready and untainted."""
-        if self._manager.not_ready():
+        if self._manager.why_not_ready():
             return False
         nodes = map(_decode_node, (await self._api.list(NODE)).items)
         ready = [find(node.status.conditions, "Ready") for node in nodes if not node.spec.taints]

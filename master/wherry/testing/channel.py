@@ -27,13 +27,13 @@ FROZEN: Final = (
 )
 
 
-def line(message: dict[str, Any]) -> bytes:
+def encode_line(message: dict[str, Any]) -> bytes:
     """Encode a message of the control channel as one line of JSON."""
     return json.dumps(message).encode() + b"\n"
 
 
-def refusal(error: WherryError) -> dict[str, Any]:
-    """Return the reply to a failed call, which makes the caller's `result` raise `error`."""
+def error_reply(error: WherryError) -> dict[str, Any]:
+    """Return the reply to a failed call, which makes the caller's `receive_result` raise `error`."""
     return (
         {"status": error.to_status()} if isinstance(error, StatusError) else {"error": str(error)}
     )
@@ -45,7 +45,7 @@ def send_call(control: socket.socket, call: str, arguments: dict[str, Any]) -> s
     Raises:
         OSError: the cluster's process has ended.
     """
-    request = line({"call": call, "arguments": arguments})
+    request = encode_line({"call": call, "arguments": arguments})
     ours, theirs = socket.socketpair()
     ours.settimeout(None)
     try:
@@ -71,19 +71,19 @@ def accept_call(control: socket.socket) -> tuple[socket.socket, str, dict[str, A
         if not data:
             return None
         caller = socket.socket(fileno=descriptors[0])
-        if (request := _read(caller)) is not None:
+        if (request := _read_message(caller)) is not None:
             return caller, request["call"], request["arguments"]
         caller.close()
 
 
-def result(answering: socket.socket) -> Any:
+def receive_result(answering: socket.socket) -> Any:
     """Wait for the cluster's reply on the socket from `send_call`, and return the call's result.
 
     Raises:
         StatusError, ConfigError: the call was refused.
         UnavailableError: the cluster's process has ended.
     """
-    answer = _read(answering)
+    answer = _read_message(answering)
     if answer is None:
         raise UnavailableError("the cluster's process has ended")
     if "status" in answer:
@@ -93,7 +93,7 @@ def result(answering: socket.socket) -> Any:
     return answer["result"]
 
 
-def _read(sock: socket.socket) -> dict[str, Any] | None:
+def _read_message(sock: socket.socket) -> dict[str, Any] | None:
     try:
         with sock.makefile("rb") as lines:
             text = lines.readline()

@@ -48,10 +48,10 @@ class Client(blocking.Client):
     def _next_pause_s(self, wait: Wait) -> float:
         __tracebackhide__ = True
         try:
-            return wait.next_pause_s(self._hopeless())
+            return wait.next_pause_s(self._abort_reason())
         except WaitTimeoutError as error:
             raise WaitError(str(error)) from None
 
-    def _hopeless(self) -> str:
+    def _abort_reason(self) -> str:
         """Return a reason for `wait` to give up early, or "". `Cluster` overrides this hook."""
         return ""

@@ -20,15 +20,15 @@ from wherry.client.cluster.asynchronous import AsyncClient
 from wherry.client.cluster.wait import WAIT_S
 from wherry.testing import channel
 from wherry.testing.client import Client, WaitError
-from wherry.testing.faults.controls import Faults, ask
-from wherry.testing.faults.fault import WRITES, Call
-from wherry.testing.no_proxy import no_proxy
-from wherry.testing.processes import remove_remains
+from wherry.testing.faults.controls import Faults, call_injector
+from wherry.testing.faults.fault import WRITES, ApiCall
+from wherry.testing.no_proxy import no_proxy_variables
+from wherry.testing.processes import clean_up_killed_cluster
 
 if TYPE_CHECKING:
-    from wherry.agent.runtime.hollow.rules import Rule
+    from wherry.agent.runtime.hollow.rules import HollowRule
 
-    GivenRules = str | Path | Sequence[Rule | Mapping[str, Any]]
+    GivenRules = str | Path | Sequence[HollowRule | Mapping[str, Any]]
 
 T = TypeVar("T")
 Argument = str | os.PathLike[str]
@@ -136,11 +136,11 @@ class Cluster(Client):
     ) -> None:
         if not isinstance(nodes, int) or nodes < 0:  # type: ignore[redundant-expr]  # users' input
             raise ConfigError(f"nodes={nodes!r}: expected a whole number, 0 or more")
-        rules = _encoded(hollow_rules) if hollow_rules else ""
+        rules = _encode_hollow_rules(hollow_rules) if hollow_rules else ""
         settings = {
-            "date": None if date is None else _date(date),
-            "enable": _names(enable_admission_plugins),
-            "disable": _names(disable_admission_plugins),
+            "date": None if date is None else _parse_date(date),
+            "enable": _parse_names(enable_admission_plugins),
+            "disable": _parse_names(disable_admission_plugins),
         }
         control, theirs = socket.socketpair()
         with theirs:
@@ -197,7 +197,7 @@ class Cluster(Client):
             self.operators.clear()
         control = self._send("fork", {})
         try:
-            pid = self._result(control)
+            pid = self._receive_result(control)
         except BaseException:
             control.close()
             raise
@@ -231,31 +231,31 @@ class Cluster(Client):
         if self._process is not None:
             self._process.wait()
         if self.kubeconfig.is_file():
-            remove_remains(self.kubeconfig.parent)
+            clean_up_killed_cluster(self.kubeconfig.parent)
 
     def call(self, call: str, /, **arguments: object) -> Any:
-        """Call the method `call` of `Inside` in the cluster's process, and return its result.
+        """Call the method `call` of `ClusterProcess` in the cluster's process, and return its result.
 
         For use within the test kit, not by tests.
         """
         if self._unusable:
             raise ConfigError(self._unusable)
         with self._send(call, arguments) as answering:
-            return self._result(answering)
+            return self._receive_result(answering)
 
     def _send(self, call: str, arguments: dict[str, Any]) -> socket.socket:
         try:
             return channel.send_call(self._control, call, arguments)
         except ConnectionError:
-            raise self._ended() from None
+            raise self._process_exited_error() from None
 
-    def _result(self, answering: socket.socket) -> Any:
+    def _receive_result(self, answering: socket.socket) -> Any:
         try:
-            return channel.result(answering)
+            return channel.receive_result(answering)
         except UnavailableError:
-            raise self._ended() from None
+            raise self._process_exited_error() from None
 
-    def _ended(self) -> UnavailableError:
+    def _process_exited_error(self) -> UnavailableError:
         with suppress(OSError):
             self._control.settimeout(_END_S)
             self._last_words += self._control.recv(8192).decode(errors="replace")
@@ -281,11 +281,11 @@ class Cluster(Client):
         been quiet for `settle` real seconds. Their own clocks do not move, and tokens and
         certificates expire by real time.
         """
-        self.call("advance", seconds=_seconds(seconds), settle_s=_seconds(settle))
+        self.call("advance", seconds=_validate_seconds(seconds), settle_s=_validate_seconds(settle))
 
     def jump(self, seconds: float) -> None:
         """Move the clock in one step, as after a suspend: each timer that is due fires once."""
-        self.call("jump", seconds=_seconds(seconds))
+        self.call("jump", seconds=_validate_seconds(seconds))
 
     @property
     def now(self) -> float:
@@ -307,7 +307,7 @@ class Cluster(Client):
         The rules replace those given earlier, and come after the kit's own: pods of Jobs succeed
         after a second, and a pod waits for its ConfigMaps and Secrets.
         """
-        self.call("hollow_rules", rules=_encoded(rules))
+        self.call("hollow_rules", rules=_encode_hollow_rules(rules))
 
     def stop_node(self, name: str) -> None:
         """Simulate a power cut on a hollow node, which then sends no heartbeat or status.
@@ -362,7 +362,7 @@ class Cluster(Client):
         if service_account:
             if user or groups:
                 raise ConfigError("a kubeconfig is for a user or for a ServiceAccount, not both")
-            return self._account(*_qualified(service_account))[1]
+            return self._issue_account_token(*_parse_namespaced_name(service_account))[1]
         groups = [groups] if isinstance(groups, str) else [*groups]
         return Path(
             self.call("kubeconfig", user=user, groups=groups, token="", namespace=namespace)
@@ -399,7 +399,9 @@ class Cluster(Client):
             )
         account = None
         if service_account:
-            user, kubeconfig, account = self._account(*_qualified(service_account))
+            user, kubeconfig, account = self._issue_account_token(
+                *_parse_namespaced_name(service_account)
+            )
         else:
             user, kubeconfig = name, self.kubeconfig_for(name, ["system:masters"])
         given = {"KUBECONFIG": kubeconfig, "PYTHONUNBUFFERED": 1, **(env or {})}
@@ -407,7 +409,7 @@ class Cluster(Client):
             "run",
             name=name,
             argv=[str(each) for each in command],
-            env=_inherited() | {key: str(value) for key, value in given.items()},
+            env=_inherited_environment() | {key: str(value) for key, value in given.items()},
             cwd=str(Path(cwd).absolute()),
             user=user,
             account=account if as_in_pod else None,
@@ -424,8 +426,10 @@ class Cluster(Client):
             WaitError: no such time has begun within `timeout`, or an operator has ended.
         """
         __tracebackhide__ = True
-        seen = ask(self, "rest", quiet_s=_seconds(seconds), timeout_s=_seconds(timeout))
-        if trouble := self._hopeless():
+        seen = call_injector(
+            self, "rest", quiet_s=_validate_seconds(seconds), timeout_s=_validate_seconds(timeout)
+        )
+        if trouble := self._abort_reason():
             raise WaitError(f"waiting for quiet: {trouble}")
         if not seen["rests"]:
             why = "an operator is still starting, or others keep changing objects"
@@ -440,14 +444,14 @@ class Cluster(Client):
         """
         if verb and verb not in WRITES:
             raise ConfigError(f"{verb!r} is not a write verb: use one of {', '.join(WRITES)}")
-        wanted = resource and ask(self, "resolve", resource=resource)
+        wanted = resource and call_injector(self, "resolve", resource=resource)
         return [
             str(call)
-            for call in (Call(*fields) for fields in ask(self, "writes"))
-            if verb in ("", call.verb) and wanted in ("", call.resource, call.whole)
+            for call in (ApiCall(*fields) for fields in call_injector(self, "writes"))
+            if verb in ("", call.verb) and wanted in ("", call.resource, call.base_resource)
         ]
 
-    def _account(self, namespace: str, name: str) -> tuple[str, Path, dict[str, str]]:
+    def _issue_account_token(self, namespace: str, name: str) -> tuple[str, Path, dict[str, str]]:
         """Issue a token for a ServiceAccount; return user name, kubeconfig path and pod data.
 
         The pod data are the `token` and `namespace` that a pod would find in its mounted files.
@@ -462,7 +466,7 @@ class Cluster(Client):
         """Return the messages of the 403s that operators and ServiceAccounts have got."""
         return list(self.call("forbidden"))
 
-    def _hopeless(self) -> str:
+    def _abort_reason(self) -> str:
         states = self.call("states") if self.operators else {}
         for operator in self.operators:
             state = states[operator.name]
@@ -476,7 +480,7 @@ class Cluster(Client):
         That concerns admission and conversion webhooks. Without `port`, a free one is chosen.
         The server there may use the returned certificate, or one that the `caBundle` accepts.
         """
-        namespace, name = _qualified(service)
+        namespace, name = _parse_namespaced_name(service)
         if not 0 <= port < 65536:
             raise ConfigError(f"port={port!r}: expected 1 to 65535, or 0 for a free one")
         if not port:
@@ -507,30 +511,32 @@ class Cluster(Client):
             raise ConfigError("a stand-in needs ports= or exec=")
         self.call(
             "stand_in",
-            rule=_encoded([{"match": match}]),
+            rule=_encode_hollow_rules([{"match": match}]),
             ports=_port_pairs(ports or {}),
             argv=[str(each) for each in exec],
-            env=_inherited(),
+            env=_inherited_environment(),
             cwd=str(Path.cwd()),
         )
 
     def report(self) -> str:
         """Return the diagnostic report on this cluster that pytest prints for a failed test."""
-        from wherry.testing.report import sections  # loads the controllers, so only when needed
+        from wherry.testing.report import (
+            report_sections,  # loads the controllers, so only when needed
+        )
 
-        return "".join(f"--- {title}\n{text}\n" for title, text in sections(self))
+        return "".join(f"--- {title}\n{text}\n" for title, text in report_sections(self))
 
 
-def _encoded(rules: "GivenRules") -> str:
+def _encode_hollow_rules(rules: "GivenRules") -> str:
     from wherry.agent.runtime.hollow.rules import encode_rules, parse_rules
 
     return encode_rules(parse_rules(rules))
 
 
-def _inherited() -> dict[str, str]:
+def _inherited_environment() -> dict[str, str]:
     """Return this process's environment without `KUBERNETES_SERVICE_*`, which a CI pod sets."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith("KUBERNETES_SERVICE_")}
-    return kept | no_proxy(kept)
+    return kept | no_proxy_variables(kept)
 
 
 def _port_pairs(ports: Mapping[int, int]) -> list[tuple[int, int]]:
@@ -541,7 +547,7 @@ def _port_pairs(ports: Mapping[int, int]) -> list[tuple[int, int]]:
     raise ConfigError(f"ports={ports!r}: expected {{POD_PORT: LOCAL_PORT}}, each from 1 to 65535")
 
 
-def _date(given: str | datetime) -> float:
+def _parse_date(given: str | datetime) -> float:
     try:
         date = given if isinstance(given, datetime) else datetime.fromisoformat(given)
     except (TypeError, ValueError):
@@ -553,18 +559,18 @@ def _date(given: str | datetime) -> float:
     return date.replace(tzinfo=date.tzinfo or UTC).timestamp()
 
 
-def _names(given: Sequence[str]) -> list[str]:
+def _parse_names(given: Sequence[str]) -> list[str]:
     names = given.split(",") if isinstance(given, str) else given
     return [str(name).strip() for name in names if name]
 
 
-def _seconds(value: float) -> float:
+def _validate_seconds(value: float) -> float:
     if not (math.isfinite(value) and 0 <= value <= 100 * 365 * 86_400):
         raise ConfigError(f"{value!r} seconds: expected 0 or more, and less than a century")
     return float(value)
 
 
-def _qualified(text: str) -> tuple[str, str]:
+def _parse_namespaced_name(text: str) -> tuple[str, str]:
     found = _QUALIFIED.fullmatch(text)
     if found is None:
         raise ConfigError(f"cannot read {text!r}: expected NAMESPACE/NAME")

@@ -16,21 +16,21 @@ from wherry.api.errors import UnavailableError
 from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
-from wherry.apiserver.encryption.config import Encryption
-from wherry.apiserver.history.database import Database
+from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.apiserver.history.database import HistoryDatabase
 from wherry.apiserver.history.flags import DEFAULT_BOUNDS
-from wherry.apiserver.history.recorder import Recorder
+from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.serving.access_flags import AccessFlags, set_up
+from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.verbs import Verbs
 from wherry.http import HttpServer, Limits
 from wherry.store.memory import MemoryStore
-from wherry.testing.beside import Beside, Spawn
+from wherry.testing.beside import InProcessComponents, Spawn
 from wherry.testing.credentials import LOOPBACK, Pki
-from wherry.testing.front import Front, RealTimeWatches
+from wherry.testing.front import RealTimeWatches, RequestLoggingHandler
 from wherry.testing.loop import REAL, ClusterLoop, ListenerClock
 from wherry.testing.webhooks import LocalOutbound
 
@@ -69,7 +69,7 @@ class Components:
         self._rng = rng = SystemRandom()  # it has no state that forks would share
         self.pki = pki = Pki(directory)
         ca = pki.ca.certificate.decode()
-        self.beside = Beside(pki, nodes, root_ca=ca, token_key=pki.token_key.decode())
+        self.beside = InProcessComponents(pki, nodes, root_ca=ca, token_key=pki.token_key.decode())
         store = MemoryStore(loop)
         self.registry = registry = Registry(
             store,
@@ -82,12 +82,16 @@ class Components:
             token_clock=REAL,
         )
         self.outbound = cast("LocalOutbound", registry.outbound)
-        serving = pki.files("apiserver")
-        self._gate = set_up(AccessFlags(), registry, store, ca_file=serving.ca, clock=REAL, rng=rng)
+        serving = pki.issue_tls_files("apiserver")
+        self._gate = build_access_gate(
+            AccessFlags(), registry, store, ca_file=serving.ca, clock=REAL, rng=rng
+        )
         proxy = pki.front_proxy
         recorder = None
         if history:
-            recorder = Recorder(store, Database(None), Encryption(), DEFAULT_BOUNDS, loop)
+            recorder = HistoryRecorder(
+                store, HistoryDatabase(None), EncryptionPolicy(), DEFAULT_BOUNDS, loop
+            )
         self._server = server = ApiServer(
             ServerConfig(
                 serving,
@@ -113,7 +117,7 @@ class Components:
             recorder=recorder,
         )
         self.rest = server.http
-        self.rest.handler = self.front = Front(self.rest.handler, self._gate, loop)
+        self.rest.handler = self.front = RequestLoggingHandler(self.rest.handler, self._gate, loop)
 
     @property
     def listeners(self) -> list[HttpServer]:
@@ -124,16 +128,16 @@ class Components:
         """Start all components of the test cluster, and return when pods can be scheduled."""
         spawn(self._server.run(listen=False))
         spawn(self._gate.run())
-        while not self._server.ready:
-            await self._step("the API server")
+        while not self._server.is_ready:
+            await self._advance_startup("the API server")
         self.beside.start(self._server, spawn, self._loop, self._rng)
         while not await self.beside.is_ready():
-            await self._step("the controllers or the nodes")
+            await self._advance_startup("the controllers or the nodes")
         await self._loop.advance(
             1.0
         )  # for the controllers' first objects, which forks would repeat
 
-    async def _step(self, awaited: str) -> None:
+    async def _advance_startup(self, awaited: str) -> None:
         if self._loop.ahead_s > START_S:
             raise UnavailableError(f"{awaited} did not start")
         await self._loop.advance(_STEP_S)

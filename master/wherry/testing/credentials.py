@@ -5,7 +5,7 @@ import json
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.layout import Host, identities
+from wherry.machine.layout import ClusterHost, certificate_subjects
 from wherry.pki.certificates import create_ca, create_signing_key, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles
@@ -13,8 +13,8 @@ from wherry.testing.loop import REAL
 
 LOOPBACK: Final = "127.0.0.1"
 ADMIN: Final = "kubernetes-admin"
-_HOST: Final = Host("localhost", LOOPBACK)
-_IDENTITIES: Final = identities([_HOST], [_HOST], service_ip="10.96.0.1", hollow=True)
+_HOST: Final = ClusterHost("localhost", LOOPBACK)
+_IDENTITIES: Final = certificate_subjects([_HOST], [_HOST], service_ip="10.96.0.1", hollow=True)
 
 
 class Pki:
@@ -28,26 +28,28 @@ class Pki:
         self.ca = create_ca("wherry-ca", now_s=REAL.now())
         self.token_key = create_signing_key()
         proxy_ca = create_ca("front-proxy-ca", now_s=REAL.now())
-        self.front_proxy = _write(
+        self.front_proxy = _write_key_pair(
             directory / "front-proxy", proxy_ca, Subject("front-proxy-client")
         )
 
-    def files(self, name: str) -> TlsFiles:
+    def issue_tls_files(self, name: str) -> TlsFiles:
         """Issue the certificate of the identity `name`, such as `apiserver`; return its paths."""
-        return _write(self._directory / name, self.ca, _IDENTITIES[name])
+        return _write_key_pair(self._directory / name, self.ca, _IDENTITIES[name])
 
-    def serving(self, directory: Path, namespace: str, service: str) -> None:
+    def write_serving_certificate(self, directory: Path, namespace: str, service: str) -> None:
         """Write a Service's serving certificate to `directory`: tls.crt, tls.key, ca.crt."""
         name = f"{service}.{namespace}.svc"
         hosts = (name, f"{name}.cluster.local", "localhost", LOOPBACK)
-        _write(directory, self.ca, Subject("webhook", hosts=hosts, server=True, client=False))
+        _write_key_pair(
+            directory, self.ca, Subject("webhook", hosts=hosts, server=True, client=False)
+        )
 
-    def user(self, name: str, groups: tuple[str, ...]) -> dict[str, str]:
+    def issue_user_entry(self, name: str, groups: tuple[str, ...]) -> dict[str, str]:
         """Issue a client certificate, and return it with its key as a kubeconfig `user` entry."""
         pair = issue(self.ca, Subject(name, groups), now_s=REAL.now())
         return {
-            "client-certificate-data": _text(pair.certificate),
-            "client-key-data": _text(pair.key),
+            "client-certificate-data": _base64_text(pair.certificate),
+            "client-key-data": _base64_text(pair.key),
         }
 
     def kubeconfig(self, port: int, user: dict[str, str], namespace: str) -> str:
@@ -57,7 +59,7 @@ class Pki:
         """
         cluster = {
             "server": f"https://{LOOPBACK}:{port}",
-            "certificate-authority-data": _text(self.ca.certificate),
+            "certificate-authority-data": _base64_text(self.ca.certificate),
         }
         context = {"cluster": "wherry", "user": "wherry", "namespace": namespace}
         config = {
@@ -77,7 +79,7 @@ def write_private(path: Path, data: bytes) -> None:
     path.write_bytes(data)
 
 
-def _write(directory: Path, ca: KeyPair, subject: Subject) -> TlsFiles:
+def _write_key_pair(directory: Path, ca: KeyPair, subject: Subject) -> TlsFiles:
     pair = issue(ca, subject, now_s=REAL.now())
     files = TlsFiles(directory / "tls.crt", directory / "tls.key", directory / "ca.crt")
     directory.mkdir(parents=True, exist_ok=True)
@@ -87,5 +89,5 @@ def _write(directory: Path, ca: KeyPair, subject: Subject) -> TlsFiles:
     return files
 
 
-def _text(data: bytes) -> str:
+def _base64_text(data: bytes) -> str:
     return base64.b64encode(data).decode()

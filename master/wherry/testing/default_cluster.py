@@ -16,7 +16,7 @@ from typing import Final
 
 import pytest
 
-from wherry.testing.no_proxy import no_proxy
+from wherry.testing.no_proxy import no_proxy_variables
 
 _OFFICIAL: Final = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
 _LOCATION: Final = "KUBE_CONFIG_DEFAULT_LOCATION"
@@ -35,7 +35,7 @@ def default_cluster(kubeconfig: Path) -> Iterator[None]:
         patch.setenv("KUBECONFIG", str(kubeconfig))
         for name in ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"):
             patch.delenv(name, raising=False)
-        for name, value in no_proxy(os.environ).items():
+        for name, value in no_proxy_variables(os.environ).items():
             patch.setenv(name, value)
         for module in imported:
             patch.setattr(module, _LOCATION, str(kubeconfig), raising=False)

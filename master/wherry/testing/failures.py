@@ -16,7 +16,7 @@ _REPORT_S: Final = 30.0
 ever."""
 
 
-def fleet_with(fleet: HollowFleet | None, node: str) -> HollowFleet:
+def require_fleet_node(fleet: HollowFleet | None, node: str) -> HollowFleet:
     """Return `fleet` after checking that it has the hollow node `node`; else raise ConfigError."""
     if fleet is None or node not in fleet.runtimes:
         known = ", ".join(fleet.runtimes) if fleet else "none"
@@ -29,7 +29,7 @@ async def crash(
 ) -> None:
     """Make `container` (all running ones if "") exit, and wait until the pod's status shows it."""
     for agent in fleet.agents.values() if fleet else ():
-        worker = agent.find(namespace, pod)
+        worker = agent.find_worker(namespace, pod)
         running = {
             each.id
             for each in (worker.runtime.containers if worker else ())
@@ -38,13 +38,13 @@ async def crash(
         if worker is not None and running:
             for each in running:
                 cast("HollowRuntime", agent.runtime).crash(each, exit_code)
-            await _until_reported(worker, running)
+            await _wait_for_pod_status(worker, running)
             return
     which = f" {container!r}" if container else ""
     raise ConfigError(f"cannot crash pod {namespace}/{pod}: it has no running container{which}")
 
 
-async def _until_reported(worker: PodWorker, ids: set[str]) -> None:
+async def _wait_for_pod_status(worker: PodWorker, ids: set[str]) -> None:
     deadline = REAL.monotonic() + _REPORT_S
     while worker.pod is not None and REAL.monotonic() < deadline:
         status = worker.pod.status

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 
 from wherry.api.errors import StatusError
 from wherry.api.exchange import EventType, WatchEvent
-from wherry.apiserver.access.gate import Gate, bearer
+from wherry.apiserver.access.gate import AuthGate, parse_bearer_token
 from wherry.apiserver.verbs import ApiRequest, Push, Verbs, WatchOptions
 from wherry.http.message import Handler, Reply, Request, Response, Upgrade
 from wherry.testing.credentials import ADMIN
@@ -24,7 +24,7 @@ _MESSAGE: Final = re.compile(rb'"message":\s*"((?:[^"\\]|\\.){0,500})')
 
 
 @dataclass(frozen=True, slots=True)
-class Logged:
+class RequestLogEntry:
     """A log entry for an API request that was answered; `message` is the error's, or ""."""
 
     time: float
@@ -35,14 +35,14 @@ class Logged:
     message: str
 
 
-class Front:
+class RequestLoggingHandler:
     """An HTTP handler around the test API server's, which logs requests, warnings and 403s."""
 
-    def __init__(self, inner: Handler, gate: Gate, loop: ClusterLoop) -> None:
+    def __init__(self, inner: Handler, gate: AuthGate, loop: ClusterLoop) -> None:
         self._inner = inner
         self._gate = gate
         self._loop = loop
-        self.requests: deque[Logged] = deque(maxlen=_KEPT)
+        self.requests: deque[RequestLogEntry] = deque(maxlen=_KEPT)
         self.warnings: deque[str] = deque(maxlen=_KEPT)
         """The Warning headers that any user was sent."""
         self.forbidden: Counter[tuple[str, str]] = Counter()
@@ -51,7 +51,7 @@ class Front:
     async def __call__(self, request: Request) -> Reply:
         """Pass a request to the API server, with clock skipping paused, and log the outcome."""
         with self._loop.real_time():
-            user = await self._user(request)
+            user = await self._request_user(request)
             reply = await self._inner(request)
         if not isinstance(reply, Upgrade):
             for name, value in reply.headers:
@@ -59,24 +59,31 @@ class Front:
                     path = request.target.partition("?")[0]
                     self.warnings.append(f"{request.method} {path}: {value.removeprefix('299 - ')}")
         if user != ADMIN:
-            self._loop.touch()
+            self._loop.record_activity()
             code = 101 if isinstance(reply, Upgrade) else reply.status
             if code == 403 and len(self.forbidden) < _KEPT:
-                self.forbidden[user, _why(reply)] += 1
+                self.forbidden[user, _error_message(reply)] += 1
             self.requests.append(
-                Logged(self._loop.now(), user, request.method, request.target, code, _why(reply))
+                RequestLogEntry(
+                    self._loop.now(),
+                    user,
+                    request.method,
+                    request.target,
+                    code,
+                    _error_message(reply),
+                )
             )
         return reply
 
-    async def _user(self, request: Request) -> str:
-        token = bearer(request.headers.get("authorization", ""))
+    async def _request_user(self, request: Request) -> str:
+        token = parse_bearer_token(request.headers.get("authorization", ""))
         try:
             return (await self._gate.authenticate(request.peer.certificate, token)).name
         except StatusError:
             return "system:anonymous"
 
 
-def _why(reply: Reply) -> str:
+def _error_message(reply: Reply) -> str:
     if not isinstance(reply, Response) or reply.status < 400:
         return ""
     found = _MESSAGE.search(bytes(reply.body))
@@ -102,9 +109,11 @@ class RealTimeWatches:
         """Watch with a real-time timeout; all events are yielded, and `_push` is ignored."""
         batches = self._verbs.watch(request, replace(options, timeout_s=None))
         deadline = REAL.monotonic() + (options.timeout_s or 365 * 86_400)
-        return self._until(deadline, cast("AsyncGenerator[Sequence[WatchEvent], None]", batches))
+        return self._batches_until(
+            deadline, cast("AsyncGenerator[Sequence[WatchEvent], None]", batches)
+        )
 
-    async def _until(
+    async def _batches_until(
         self, deadline: float, batches: AsyncGenerator[Sequence[WatchEvent], None]
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         with suppress(TimeoutError, StopAsyncIteration):
@@ -113,5 +122,5 @@ class RealTimeWatches:
                     async with self._loop.real_timeout(deadline):
                         batch = await anext(batches)
                     if any(event.type is not EventType.BOOKMARK for event in batch):
-                        self._loop.touch()
+                        self._loop.record_activity()
                     yield batch

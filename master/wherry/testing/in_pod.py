@@ -27,7 +27,7 @@ _SLAVE: Final = 0x8_0000
 
 
 @dataclass(frozen=True, slots=True)
-class InPod:
+class InPodEnvironment:
     """The directory with a ServiceAccount's files, and the port of the API server."""
 
     directory: Path
@@ -49,7 +49,7 @@ class InPod:
             "KUBERNETES_SERVICE_PORT_HTTPS": str(self.port),
         }
 
-    def enter(self) -> None:
+    def enter_mount_namespace(self) -> None:
         """Mount the ServiceAccount files at a pod's path, in a new mount namespace.
 
         Call this in the child, between fork and exec.
@@ -72,9 +72,9 @@ class InPod:
 def _unshare() -> None:
     uid, gid = os.geteuid(), os.getegid()
     try:
-        _call("unshare", _NEW_MOUNTS)  # root would lose its privileges in a user namespace
+        _call_libc("unshare", _NEW_MOUNTS)  # root would lose its privileges in a user namespace
     except PermissionError:
-        _call("unshare", _NEW_USERS | _NEW_MOUNTS)
+        _call_libc("unshare", _NEW_USERS | _NEW_MOUNTS)
         Path("/proc/self/setgroups").write_bytes(b"deny")
         Path("/proc/self/uid_map").write_bytes(b"%d %d 1" % (uid, uid))
         Path("/proc/self/gid_map").write_bytes(b"%d %d 1" % (gid, gid))
@@ -108,10 +108,10 @@ def _make_writable(directory: Path) -> None:
 
 
 def _mount(source: str, target: Path, flags: int, kind: bytes | None = None) -> None:
-    _call("mount", os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), None)
+    _call_libc("mount", os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), None)
 
 
-def _call(name: str, *arguments: object) -> None:
+def _call_libc(name: str, *arguments: object) -> None:
     """Call the libc function `name`, and raise OSError if it fails.
 
     `os.unshare` needs Python 3.12, and there is no `os.mount`.

@@ -1,4 +1,4 @@
-"""The calls that a test can make into its cluster's process: the `Inside` methods in `CALLS`."""
+"""The calls that a test can make into its cluster's process: the `ClusterProcess` methods in `CALLS`."""
 
 import asyncio
 import socket
@@ -18,10 +18,10 @@ from wherry.testing import channel, failures
 from wherry.testing.components import START_S, Components
 from wherry.testing.credentials import ADMIN, write_private
 from wherry.testing.faults.injector import Injector
-from wherry.testing.in_pod import InPod
+from wherry.testing.in_pod import InPodEnvironment
 from wherry.testing.loop import REAL, ClusterLoop
-from wherry.testing.processes import GRACE_S, Process
-from wherry.testing.stand_ins.handler import StandIn, StandIns
+from wherry.testing.processes import GRACE_S, OperatorProcess
+from wherry.testing.stand_ins.handler import StandIn, StandInHandler
 
 Call = tuple[socket.socket, str, Json]
 CALLS: Final = frozenset(
@@ -50,7 +50,7 @@ _INSTANT_S: Final = 0.001
 """A tiny extra skip of time, which happens only after the work of all earlier timers is done."""
 
 
-class Inside:
+class ClusterProcess:
     """A test cluster inside its own process: owns the components and serves the test's calls.
 
     Attributes:
@@ -61,14 +61,14 @@ class Inside:
 
     def __init__(self, loop: ClusterLoop, directory: Path) -> None:
         self.directory = directory
-        self.processes: dict[str, Process] = {}
+        self.processes: dict[str, OperatorProcess] = {}
         self.loop = loop
         self._tasks = asyncio.TaskGroup()
         self._listening: list[asyncio.Task[None]] = []
         self._serial = count()
         self._stand_ins: list[StandIn] = []
         self._injector = Injector(self)
-        loop.is_awaiting = self._injector.operators.are_awaited
+        loop.is_awaiting = self._injector.operators.should_pause_clock
         self._admin: dict[str, str] = {}
 
     @property
@@ -107,18 +107,18 @@ class Inside:
                     return None
                 await self._stop_listening()
                 return call
-            self.spawn(self._answer(*call))
+            self.spawn(self._answer_call(*call))
 
-    async def _answer(self, caller: socket.socket, name: str, arguments: Json) -> None:
+    async def _answer_call(self, caller: socket.socket, name: str, arguments: Json) -> None:
         with caller:
             try:
                 if name not in CALLS:
                     raise ConfigError(f"a cluster has no call {name!r}")
                 answer = {"result": await getattr(self, name)(**arguments)}
             except WherryError as error:
-                answer = channel.refusal(error)
+                answer = channel.error_reply(error)
             with suppress(ConnectionError):  # the caller was interrupted
-                caller.sendall(channel.line(answer))
+                caller.sendall(channel.encode_line(answer))
 
     async def open(
         self,
@@ -139,16 +139,21 @@ class Inside:
                 self.loop.set_date(date - START_S)
             admission = AdmissionConfig(frozenset(enable), frozenset(disable))
             self.components = Components(
-                self.loop, pki, nodes, self._injector.wrap, admission=admission, history=history
+                self.loop,
+                pki,
+                nodes,
+                self._injector.wrap_verbs,
+                admission=admission,
+                history=history,
             )
             self.components.outbound.operators = self._injector.operators
             await self.components.start(self.spawn)
             fleet, agents = self.components.beside.fleet, self.components.beside.listener
             if fleet is not None and agents is not None:
-                agents.handler = StandIns(
+                agents.handler = StandInHandler(
                     agents.handler, fleet, self._stand_ins, lambda: self.directory
                 )
-            self._admin = self.components.pki.user(ADMIN, ("system:masters",))
+            self._admin = self.components.pki.issue_user_entry(ADMIN, ("system:masters",))
             if date is not None:
                 self.loop.jump(max(0.0, date - self.loop.now()))
             self.loop.ahead_s = 0.0
@@ -168,7 +173,7 @@ class Inside:
         await asyncio.wait(self._listening)
         self._listening.clear()
         self.processes.clear()
-        self._injector.forget()
+        self._injector.clear_records()
         components = self.components
         components.outbound.close_idle()
         components.outbound.ports.clear()
@@ -192,7 +197,11 @@ class Inside:
     async def kubeconfig(self, user: str, groups: Sequence[str], token: str, namespace: str) -> str:
         """Write a kubeconfig with the token, or else with a certificate; return its path."""
         try:
-            entry = {"token": token} if token else self.components.pki.user(user, tuple(groups))
+            entry = (
+                {"token": token}
+                if token
+                else self.components.pki.issue_user_entry(user, tuple(groups))
+            )
         except ValueError as error:
             raise ConfigError(
                 f"cannot create a certificate for the user {user!r}: {error}"
@@ -208,7 +217,7 @@ class Inside:
     async def forward(self, namespace: str, service: str, port: int) -> str:
         """Route a Service's webhook calls to a local `port`; return its certificate directory."""
         directory = self.directory / f"serving-certs-{next(self._serial)}"
-        self.components.pki.serving(directory, namespace, service)
+        self.components.pki.write_serving_certificate(directory, namespace, service)
         self.components.outbound.ports[namespace, service] = port
         return str(directory)
 
@@ -226,9 +235,11 @@ class Inside:
         `account` has the `token` and `namespace` of its ServiceAccount, if it has one.
         """
         output = self.directory / f"output-{next(self._serial)}.log"
-        process = Process(argv, env, cwd, output, user)
+        process = OperatorProcess(argv, env, cwd, output, user)
         if account is not None:
-            process.in_pod = InPod(output.with_suffix(".account"), self.components.rest.port)
+            process.in_pod = InPodEnvironment(
+                output.with_suffix(".account"), self.components.rest.port
+            )
             process.in_pod.write(**account, ca=self.components.pki.ca.certificate)
         process.start()
         self.processes[name] = process
@@ -249,7 +260,7 @@ class Inside:
 
         `wanted` means that the process should be running and that no sweep will restart it.
         """
-        restarts = self._injector.restarts
+        restarts = self._injector.restarts_operators
         return {
             name: {
                 "pid": each.pid,
@@ -269,17 +280,17 @@ class Inside:
         }
 
     async def faults(self, message: Json) -> Json:
-        return await self._injector.control(message)
+        return await self._injector.handle_control_message(message)
 
     async def hollow_rules(self, rules: str) -> None:
         if self.components.beside.fleet is not None:
             self.components.beside.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
 
     async def stop_node(self, name: str) -> None:
-        await failures.fleet_with(self.components.beside.fleet, name).stop_node(name)
+        await failures.require_fleet_node(self.components.beside.fleet, name).stop_node(name)
 
     async def start_node(self, name: str) -> None:
-        failures.fleet_with(self.components.beside.fleet, name).start_node(name)
+        failures.require_fleet_node(self.components.beside.fleet, name).start_node(name)
 
     async def crash(self, namespace: str, pod: str, container: str, exit_code: int) -> None:
         await failures.crash(self.components.beside.fleet, namespace, pod, container, exit_code)
@@ -305,7 +316,7 @@ class Inside:
     async def _stop_processes(self) -> None:
         await self._stop([*self.processes.values()])
 
-    async def _stop(self, processes: Sequence[Process]) -> None:
+    async def _stop(self, processes: Sequence[OperatorProcess]) -> None:
         """Send `processes` SIGTERM while the API still serves them, and SIGKILL after `GRACE_S`."""
         deadline = REAL.monotonic() + GRACE_S
         for process in processes:

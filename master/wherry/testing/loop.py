@@ -31,20 +31,20 @@ _PATIENCE: Final = 100
 must not hold it for ever."""
 
 
-class _Selector(selectors.PollSelector):
+class _TimeSkippingSelector(selectors.PollSelector):
     def __init__(self, loop: "ClusterLoop") -> None:
         super().__init__()
         self._loop = loop
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        held_s = self._loop.held_s()
+        held_s = self._loop.skip_delay_s()
         if timeout == 0 or held_s is None:
             return super().select(timeout)
         if held_s > 0:
             return super().select(held_s if timeout is None else min(timeout, held_s))
         ready = super().select(0)
         if not ready:
-            self._loop.skip(timeout)
+            self._loop.skip_to_timer(timeout)
         return ready
 
 
@@ -70,7 +70,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         self._active_at = self._skipped_at = 0.0
         self._paused_at: float | None = None
         self._has_own_date = False
-        super().__init__(_Selector(self))
+        super().__init__(_TimeSkippingSelector(self))
 
     def time(self) -> float:
         """Return the monotonic time that drives the loop's timers, including skipped seconds."""
@@ -96,7 +96,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
     async def advance(self, seconds: float, settle_s: float = 0.0) -> None:
         """Move the clock forward by `seconds`, firing each timer on the way in order.
 
-        After each operator activity (`touch`), skipping pauses for `settle_s` real seconds.
+        After each operator activity (`record_activity`), skipping pauses for `settle_s` real seconds.
         """
         self._owed_s += seconds
         self._settle_s, self._skipped_at = settle_s, REAL.monotonic()
@@ -109,7 +109,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         self._offset_s += seconds
         self.ahead_s += seconds
 
-    def touch(self) -> None:
+    def record_activity(self) -> None:
         """Record that an operator made a request or got an event, which delays clock skipping."""
         self._active_at = REAL.monotonic()
 
@@ -127,22 +127,22 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         """As `asyncio.timeout_at`, with a deadline on the real monotonic clock."""
         timer: asyncio.Handle
 
-        def check() -> None:
+        def check_deadline() -> None:
             nonlocal timer
             left_s = deadline - REAL.monotonic()
             if left_s > 0:
-                timer = self.call_later(left_s, check)
+                timer = self.call_later(left_s, check_deadline)
             else:
                 timeout.reschedule(self.time())
 
         async with asyncio.timeout(None) as timeout:
-            timer = self.call_soon(check)
+            timer = self.call_soon(check_deadline)
             try:
                 yield
             finally:
                 timer.cancel()
 
-    def held_s(self) -> float | None:
+    def skip_delay_s(self) -> float | None:
         """Return the real seconds to wait before the clock may skip again.
 
         Return None if no `advance` is pending, or a `real_time` block is active.
@@ -157,7 +157,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
             self._settle_s = 0.0
         return max(0.0, self._active_at + self._settle_s - REAL.monotonic())
 
-    def skip(self, timer_s: float | None) -> None:
+    def skip_to_timer(self, timer_s: float | None) -> None:
         """Move the clock by `timer_s`, to the next timer, or by the rest of `advance` if less."""
         step_s = self._owed_s if timer_s is None else min(timer_s, self._owed_s)
         self._owed_s -= step_s

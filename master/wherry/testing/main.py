@@ -26,7 +26,7 @@ gc.disable()  # imports make no garbage, and searching for it takes a tenth of t
 
 from wherry.testing import channel  # noqa: E402
 from wherry.testing.components import START_S  # noqa: E402
-from wherry.testing.inside import Call, Inside  # noqa: E402
+from wherry.testing.inside import Call, ClusterProcess  # noqa: E402
 from wherry.testing.loop import ClusterLoop  # noqa: E402
 from wherry.testing.processes import kill_groups  # noqa: E402
 
@@ -40,12 +40,12 @@ def main(control: socket.socket) -> NoReturn:
     gc.set_threshold(*_GC_THRESHOLDS)
     gc.enable()
     loop = ClusterLoop(behind_s=START_S + 10)
-    inside = Inside(loop, Path(tempfile.mkdtemp(prefix="wherry-test-")))
-    signal.signal(signal.SIGTERM, lambda *_: _end(inside))
+    inside = ClusterProcess(loop, Path(tempfile.mkdtemp(prefix="wherry-test-")))
+    signal.signal(signal.SIGTERM, lambda *_: _clean_up_and_exit(inside))
     root = loop.create_task(inside.run_components())
     try:
         while True:
-            _log_to(inside.directory / "cluster.log")
+            _redirect_stderr(inside.directory / "cluster.log")
             call = loop.run_until_complete(_serve(inside, control, root))
             if call is None:
                 break
@@ -56,15 +56,17 @@ def main(control: socket.socket) -> NoReturn:
             control = copy
             inside.directory = Path(tempfile.mkdtemp(prefix="fork-", dir=inside.directory))
             loop.resume()
-            control.sendall(channel.line({"result": os.getpid()}))
+            control.sendall(channel.encode_line({"result": os.getpid()}))
     except BaseException:  # noqa: BLE001  # the last frame: the test is told
         with suppress(OSError):
             control.sendall(traceback.format_exc(limit=-20).encode()[-4000:])
     finally:
-        _end(inside)
+        _clean_up_and_exit(inside)
 
 
-async def _serve(inside: Inside, control: socket.socket, root: asyncio.Task[None]) -> Call | None:
+async def _serve(
+    inside: ClusterProcess, control: socket.socket, root: asyncio.Task[None]
+) -> Call | None:
     """Run `inside.serve`; if the components' task `root` fails meanwhile, raise its error."""
     serving = asyncio.current_task()
 
@@ -92,7 +94,7 @@ def _fork_on_demand(control: socket.socket, call: Call | None) -> socket.socket 
         caller, name, _ = call
         if name != "fork":
             with suppress(OSError):
-                caller.sendall(channel.line({"error": channel.FROZEN}))
+                caller.sendall(channel.encode_line({"error": channel.FROZEN}))
         elif os.fork() == 0:
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             control.close()
@@ -102,12 +104,12 @@ def _fork_on_demand(control: socket.socket, call: Call | None) -> socket.socket 
     return None
 
 
-def _log_to(path: Path) -> None:
+def _redirect_stderr(path: Path) -> None:
     with path.open("ab") as file:
         os.dup2(file.fileno(), sys.stderr.fileno())
 
 
-def _end(inside: Inside) -> NoReturn:
+def _clean_up_and_exit(inside: ClusterProcess) -> NoReturn:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     for process in inside.processes.values():
         process.kill()

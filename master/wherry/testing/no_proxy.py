@@ -10,7 +10,7 @@ _LOOPBACK: Final = ("127.0.0.1", "localhost")
 _NAMES: Final = ("no_proxy", "NO_PROXY")
 
 
-def no_proxy(environment: Mapping[str, str]) -> dict[str, str]:
+def no_proxy_variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables to set so that loopback bypasses the proxy; none without a proxy."""
     if not any(name.lower() in ("https_proxy", "http_proxy", "all_proxy") for name in environment):
         return {}

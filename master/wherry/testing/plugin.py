@@ -10,7 +10,7 @@ import pytest
 
 if TYPE_CHECKING:
     from wherry.testing.cluster import Cluster
-    from wherry.testing.report import Folder
+    from wherry.testing.report import ReportFolder
 
 pytest_plugins = ["wherry.testing.faults.plugin"]
 _FORBIDDEN = "wherry: forbidden (403)"
@@ -54,15 +54,15 @@ def pytest_runtest_makereport(
     report = (yield).get_result()
     cluster = item.stash.get(_CLUSTER, None)
     if report.failed and cluster is not None and not cluster.closed:
-        from wherry.testing.report import sections
+        from wherry.testing.report import report_sections
 
-        found = sections(cluster, lambda: report_folder(item.config))
+        found = report_sections(cluster, lambda: report_folder(item.config))
         report.sections += [(f"wherry: {title}", text) for title, text in found]
-    if report.when == "call" and cluster is not None and (messages := _forbidden(cluster)):
+    if report.when == "call" and cluster is not None and (messages := _forbidden_messages(cluster)):
         report.sections.append((_FORBIDDEN, "\n".join(messages)))
 
 
-def _forbidden(cluster: "Cluster") -> list[str]:
+def _forbidden_messages(cluster: "Cluster") -> list[str]:
     from wherry.api.errors import WherryError
 
     try:
@@ -83,9 +83,9 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         terminalreporter.line("\n".join(lines))
 
 
-def report_folder(config: pytest.Config) -> "Folder":
+def report_folder(config: pytest.Config) -> "ReportFolder":
     """Return the folder of this run's `tmp_path`s; pytest keeps those of the last three runs."""
-    from wherry.testing.report import Folder
+    from wherry.testing.report import ReportFolder
 
     factory = getattr(config, "_tmp_path_factory", None)  # hooks have no other way to it
-    return Folder(factory and factory.getbasetemp())
+    return ReportFolder(factory and factory.getbasetemp())

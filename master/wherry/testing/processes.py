@@ -13,13 +13,13 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 
 if TYPE_CHECKING:
-    from wherry.testing.in_pod import InPod
+    from wherry.testing.in_pod import InPodEnvironment
 
 GRACE_S: Final = 5.0
 """How long an operator has between SIGTERM and SIGKILL."""
 
 
-def remove_remains(directory: Path) -> None:
+def clean_up_killed_cluster(directory: Path) -> None:
     """End the operators and remove the files of a cluster whose process was killed."""
     kill_groups(directory)
     shutil.rmtree(directory, ignore_errors=True)
@@ -32,14 +32,14 @@ def kill_groups(directory: Path) -> None:
             os.killpg(int(file.read_text()), signal.SIGKILL)
 
 
-class Process:
+class OperatorProcess:
     """A command that runs in a process group of its own, so that `go run` ends with its child."""
 
     def __init__(
         self, argv: Sequence[str], env: Mapping[str, str], cwd: str, output: Path, user: str
     ) -> None:
         self.user = user
-        self.in_pod: InPod | None = None
+        self.in_pod: InPodEnvironment | None = None
         """The files and variables that the process would find in a pod; None without a
         ServiceAccount."""
         self.wanted = False
@@ -87,7 +87,7 @@ class Process:
         self.wanted = True
         self.started_at = SystemClock().monotonic()
 
-    def note(self, line: str) -> None:
+    def append_output_line(self, line: str) -> None:
         """Append `line` to the file that collects the process's output."""
         with self._output.open("a", encoding="utf-8") as output:
             output.write(f"{line}\n")
@@ -95,7 +95,9 @@ class Process:
     def _spawn_in_pod(self) -> subprocess.Popen[bytes] | None:
         if self.in_pod is not None:
             with suppress(subprocess.SubprocessError):  # `enter` has written why into the output
-                return self._spawn({**self.in_pod.variables, **self._env}, self.in_pod.enter)
+                return self._spawn(
+                    {**self.in_pod.variables, **self._env}, self.in_pod.enter_mount_namespace
+                )
         return None
 
     def _spawn(

@@ -15,8 +15,8 @@ from wherry.api.kinds import Kind
 from wherry.api.times import format_micro_time
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
-from wherry.explain.answer import plain
-from wherry.explain.ask import ask
+from wherry.explain.answer import printable_line
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.explain.text import format_text
@@ -58,7 +58,7 @@ class ReportedCluster(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Folder:
+class ReportFolder:
     """The directory for report files that outlive the cluster; by default the temp directory."""
 
     path: Path | None = None
@@ -71,8 +71,8 @@ class Folder:
         return Path(name)
 
 
-def sections(
-    cluster: ReportedCluster, folder: Callable[[], Folder] | None = Folder
+def report_sections(
+    cluster: ReportedCluster, folder: Callable[[], ReportFolder] | None = ReportFolder
 ) -> list[tuple[str, str]]:
     """Return (title, text) for each non-empty section of the failure report on `cluster`.
 
@@ -89,13 +89,15 @@ def sections(
     return found
 
 
-def save(cluster: ReportedCluster, heading: str, folder: Folder) -> Path:
+def save_report(cluster: ReportedCluster, heading: str, folder: ReportFolder) -> Path:
     """Write the full failure report on `cluster` to a new file in `folder`; return its path."""
-    parts = (f"--- {title}\n{text}\n" for title, text in sections(cluster, None))
+    parts = (f"--- {title}\n{text}\n" for title, text in report_sections(cluster, None))
     return folder.write("report", f"{heading.strip()}\n{''.join(parts)}")
 
 
-def _output(operator: ReportedOperator, folder: Callable[[], Folder] | None) -> list[str]:
+def _operator_output_lines(
+    operator: ReportedOperator, folder: Callable[[], ReportFolder] | None
+) -> list[str]:
     text = operator.output
     lines = text.splitlines()
     if folder is None or len(lines) <= _LINES:
@@ -109,42 +111,52 @@ def _output(operator: ReportedOperator, folder: Callable[[], Folder] | None) -> 
 
 
 def _sections(
-    cluster: ReportedCluster, folder: Callable[[], Folder] | None
+    cluster: ReportedCluster, folder: Callable[[], ReportFolder] | None
 ) -> Iterator[tuple[str, list[str]]]:
     log = cluster.call("log")
     for operator in cluster.operators:
         code = operator.returncode
         state = "running" if code is None else f"exited with code {code}"
-        yield f"output of {operator.name} ({state})", _output(operator, folder)
-    marks = [(time, plain(f"{_clock(time)} [wherry] {text}")) for time, text in log["marks"]]
-    requests = [(each["time"], _request(**each)) for each in log["requests"]]
+        yield f"output of {operator.name} ({state})", _operator_output_lines(operator, folder)
+    marks = [
+        (time, printable_line(f"{_format_time_of_day(time)} [wherry] {text}"))
+        for time, text in log["marks"]
+    ]
+    requests = [(each["time"], _format_request(**each)) for each in log["requests"]]
     merged = [line for _, line in sorted([*requests, *marks], key=lambda each: each[0])]
-    yield "faults and restarts", _last([line for _, line in marks])
-    yield "last requests", merged if folder is None else _last(merged)
+    yield "faults and restarts", _tail_lines([line for _, line in marks])
+    yield "last requests", merged if folder is None else _tail_lines(merged)
     events = cluster.get("events", all_namespaces=True)
     events.sort(key=lambda event: event.get("lastTimestamp") or event.get("eventTime") or "")
-    warnings = [_event(each) for each in events if each.get("type") == "Warning"]
-    yield "warnings", _last([*dict.fromkeys(map(plain, (*log["warnings"], *warnings)))])
+    warnings = [_format_event(each) for each in events if each.get("type") == "Warning"]
+    yield (
+        "warnings",
+        _tail_lines([*dict.fromkeys(map(printable_line, (*log["warnings"], *warnings)))]),
+    )
     with ThreadPoolExecutor(1) as thread:  # `RestReader` runs a loop, and the test may have one
-        yield "not ready (wherry why)", thread.submit(_explain, cluster).result()
+        yield "not ready (wherry why)", thread.submit(_explain_unready, cluster).result()
     own = cluster.kubeconfig.with_name("cluster.log").read_text("utf-8", errors="replace")
-    yield "log of the cluster", _last(own.splitlines())
+    yield "log of the cluster", _tail_lines(own.splitlines())
 
 
-def _last(lines: list[str]) -> list[str]:
+def _tail_lines(lines: list[str]) -> list[str]:
     left_out = len(lines) - _LINES
     return [f"({left_out} earlier lines)", *lines[-_LINES:]] if left_out > 0 else lines
 
 
-def _clock(time: float) -> str:
+def _format_time_of_day(time: float) -> str:
     return format_micro_time(time)[11:23]
 
 
-def _request(time: float, user: str, method: str, target: str, code: int, message: str) -> str:
-    return plain(f"{_clock(time)} {user} {method} {target[:200]} {code} {message}")
+def _format_request(
+    time: float, user: str, method: str, target: str, code: int, message: str
+) -> str:
+    return printable_line(
+        f"{_format_time_of_day(time)} {user} {method} {target[:200]} {code} {message}"
+    )
 
 
-def _event(event: Object) -> str:
+def _format_event(event: Object) -> str:
     about = event.get("involvedObject", {})
     name = f"{about.get('kind', '').lower()}/{about.get('name', '')}"
     return f"{event['metadata']['namespace']} {name}: {event.get('reason')}: {event.get('message')}"
@@ -175,7 +187,7 @@ def is_ready(kind: Kind, obj: Object) -> bool:
     return bool(by_kind.get(kind, usual))
 
 
-def _not_ready(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
+def _unready_objects(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
     """Yield (kind, object) for each object that is not ready, custom resources included.
 
     An object is skipped if its built-in owner is unready too: the owner's explanation covers it.
@@ -193,14 +205,14 @@ def _not_ready(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
                     covered.update([meta["uid"]] if kind in _LOOKED_AT else ())
 
 
-def _explain(cluster: ReportedCluster) -> list[str]:
-    found, lines = list(_not_ready(cluster)), []
+def _explain_unready(cluster: ReportedCluster) -> list[str]:
+    found, lines = list(_unready_objects(cluster)), []
     with closing(RestReader(load(cluster.kubeconfig), SystemClock())) as server:
         reader = CachedReader(server, thorough=False)
         for kind, obj in found[:_EXPLAINED]:
             name, namespace = obj["metadata"]["name"], obj["metadata"].get("namespace", "")
             with suppress(NotFoundError):
-                text = format_text(ask(kind, name, namespace, reader)).rstrip()
+                text = format_text(explain_with_evidence(kind, name, namespace, reader)).rstrip()
                 lines.append(f"{namespace}: {text}" if namespace else text)
     more = [f"{kind.kind.lower()}/{obj['metadata']['name']}" for kind, obj in found[_EXPLAINED:]]
     return [*lines, f"and {len(more)} more: {' '.join(more[:_LINES])}"] if more else lines

@@ -19,9 +19,15 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.outbound import Backend, Headers, Outbound, pem_certificates, tls_of
-from wherry.apiserver.tunnel.routes import Way
-from wherry.testing.faults.operators import Operators
+from wherry.apiserver.tunnel.outbound import (
+    Headers,
+    OutboundBackend,
+    OutboundClient,
+    backend_tls_context,
+    pem_certificates,
+)
+from wherry.apiserver.tunnel.routes import NetworkRoute
+from wherry.testing.faults.operators import OperatorSupervisor
 from wherry.testing.faults.verbs import BY_OPERATOR
 from wherry.testing.loop import REAL, ClusterLoop
 
@@ -31,7 +37,7 @@ _SHUTDOWN_S: Final = 30.0
 connections first, and a pod gets this long."""
 
 
-class LocalOutbound(Outbound):
+class LocalOutbound(OutboundClient):
     """The test API server's webhook client: dials forwarded Services on loopback.
 
     Its timeouts run in real time, not by the cluster's clock.
@@ -43,22 +49,22 @@ class LocalOutbound(Outbound):
         self._ca = registry.config.root_ca
         self.ports: dict[tuple[str, str], int] = {}
         """The local port of each forwarded Service, by namespace and name."""
-        self.operators: Operators | None = None
+        self.operators: OperatorSupervisor | None = None
 
-    async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
+    async def resolve_route(self, backend: OutboundBackend) -> tuple[NetworkRoute, ssl.SSLContext]:
         if backend.service not in self.ports:
-            return await super().locate(backend)
+            return await super().resolve_route(backend)
         try:
             own = pem_certificates(base64.b64decode(backend.ca_bundle).decode("latin-1"))
         except binascii.Error:
             own = []
         bundle = base64.b64encode("".join((self._ca, *own)).encode()).decode()
-        way = Way("127.0.0.1", self.ports[backend.service], secure=True)
-        return way, tls_of(replace(backend, ca_bundle=bundle))
+        way = NetworkRoute("127.0.0.1", self.ports[backend.service], secure=True)
+        return way, backend_tls_context(replace(backend, ca_bundle=bundle))
 
     async def fetch(
         self,
-        backend: Backend,
+        backend: OutboundBackend,
         method: str,
         target: str,
         headers: Headers,
@@ -84,7 +90,7 @@ class LocalOutbound(Outbound):
                 await asyncio.sleep(_RETRY_S)
 
     def _is_worth_waiting(
-        self, backend: Backend, error: UnavailableError, pids: set[int], began: float
+        self, backend: OutboundBackend, error: UnavailableError, pids: set[int], began: float
     ) -> bool:
         """Tell whether to retry a failed call to a local webhook, as its operator is (re)starting.
 

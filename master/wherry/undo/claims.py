@@ -16,14 +16,14 @@ from wherry.undo.manifest import UNDONE_BACKUP, is_terminating
 
 
 @dataclass(frozen=True, slots=True)
-class Retained:
+class RetainedVolume:
     """The PersistentVolume that still has the claim's data."""
 
     volume: Json
 
 
 @dataclass(frozen=True, slots=True)
-class Backup:
+class BackupSource:
     """The newest backup of the claim with this `uid`, which lay on `node` ("": unknown)."""
 
     uid: str
@@ -32,20 +32,20 @@ class Backup:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class LostData:
     """No data can be put into the claim."""
 
     reason: str
 
 
-def task_name(claim: Json) -> str:
+def restore_task_name(claim: Json) -> str:
     """Return the name of the BackupTask that restores a deleted claim; a second run finds it."""
     return f"undo-{claim['metadata']['uid']}"
 
 
 def data_source(
     ref: Ref, claim: Json, volume: Json | None, *, has_backups: bool
-) -> Retained | Backup | Lost | None:
+) -> RetainedVolume | BackupSource | LostData | None:
     """Return where a deleted claim's data is; None if it never had a volume.
 
     Args:
@@ -57,7 +57,7 @@ def data_source(
     if claim.get("status", {}).get("phase") not in ("Bound", "Lost"):
         return None
     if volume and _is_retained(volume, claim["metadata"]):
-        return Retained(volume)
+        return RetainedVolume(volume)
     meta = claim["metadata"]
     notes = meta.get("annotations", {})
     uid, _, time = notes.get(UNDONE_BACKUP, "").partition(" ")
@@ -66,15 +66,15 @@ def data_source(
     if not time:
         gone = "the data is gone: its volume was deleted"
         hidden = "an administrator may get its volume back, but you may not read PersistentVolumes"
-        return Lost(f"{hidden if volume is None else gone}, and it has no backup")
+        return LostData(f"{hidden if volume is None else gone}, and it has no backup")
     if not has_backups:
-        return Lost(
+        return LostData(
             "it has a backup, but the add-on is off: start the masters with --enable backup"
         )
     if uid == meta["uid"] and notes.get(backup.COPY) == "dump":
         fetch = f"wherry volume dump {ref.name} -n {ref.namespace} FOLDER"
-        return Lost(f"its files are gone, and its backups are dumps, which '{fetch}' fetches")
-    return Backup(uid, backup.time_of(time), notes.get(SELECTED_NODE, ""))
+        return LostData(f"its files are gone, and its backups are dumps, which '{fetch}' fetches")
+    return BackupSource(uid, backup.time_of(time), notes.get(SELECTED_NODE, ""))
 
 
 def _is_retained(volume: Json, claim: Json) -> bool:
@@ -89,7 +89,7 @@ def _is_retained(volume: Json, claim: Json) -> bool:
     return not holder.get("uid") or (keeps and holder["uid"] == claim["uid"])
 
 
-def would_create(ref: Ref, obj: Json, claim_ref: Ref, claim: Json) -> bool:
+def would_recreate_claim(ref: Ref, obj: Json, claim_ref: Ref, claim: Json) -> bool:
     """Tell whether the object `ref` would make a missing claim anew, with an empty volume."""
     owners = claim["metadata"].get("ownerReferences", ())
     if any(each["uid"] == obj["metadata"]["uid"] for each in owners):

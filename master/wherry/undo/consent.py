@@ -14,7 +14,7 @@ from wherry.api import kinds as k
 from wherry.api.objects import fence
 from wherry.api.quantity import parse_quantity
 from wherry.api.volumes import backup
-from wherry.apiserver.access.authorization.rule import rules_of, uncovered
+from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
 from wherry.control.explanation import Ref
 from wherry.undo.manifest import TOKEN
 
@@ -43,13 +43,13 @@ class Risk:
     reason: str
 
 
-def is_protection(ref: Ref) -> bool:
+def restricts_namespace(ref: Ref) -> bool:
     """Tell whether an object restricts its namespace, and must be there before anything runs."""
     limits = (k.RESOURCE_QUOTA, k.LIMIT_RANGE, k.NETWORK_POLICY)
     return ref.kind in limits or ref.kind.group == MESH_POLICIES
 
 
-def user_of(subject: Json) -> str:
+def subject_user_name(subject: Json) -> str:
     """Return the user of `wherry user add` that a binding's subject names, or ""."""
     name: str = subject["name"]
     if subject["kind"] == "ServiceAccount":
@@ -58,7 +58,7 @@ def user_of(subject: Json) -> str:
     return name.removeprefix(_USER_PREFIX) if is_user else ""
 
 
-def widening(ref: Ref, old: Json | None, new: Json, *, is_isolated: bool) -> str:
+def describe_widened_access(ref: Ref, old: Json | None, new: Json, *, is_isolated: bool) -> str:
     """Say which access the change from `old` to `new` gives, or which protection it ends; else "".
 
     `is_isolated` says that the namespace has other NetworkPolicies. Without them all traffic is
@@ -66,20 +66,20 @@ def widening(ref: Ref, old: Json | None, new: Json, *, is_isolated: bool) -> str
     """
     kind = ref.kind
     if kind in (k.ROLE, k.CLUSTER_ROLE):
-        return _wider_role(ref, old or {"metadata": {}}, new)
+        return _describe_wider_role(ref, old or {"metadata": {}}, new)
     if kind in BINDINGS:
-        return _wider_binding(old, new)
+        return _describe_wider_binding(old, new)
     if kind == k.NETWORK_POLICY:
-        return _wider_policy(old, new["spec"], is_isolated=is_isolated)
+        return _describe_wider_policy(old, new["spec"], is_isolated=is_isolated)
     if kind == k.SECRET:
         return "makes a token valid again" if old is None and new.get("type") in _LOGINS else ""
     if kind.group == MESH_POLICIES and (old or {}).get("spec") != new.get("spec"):
         return "changes which requests the mesh accepts"
-    return _weaker_limits(ref, old, new) if old else ""
+    return _describe_weaker_limits(ref, old, new) if old else ""
 
 
-def _wider_role(ref: Ref, old: Json, new: Json) -> str:
-    if rule := next(uncovered(rules_of(new), rules_of(old)), None):
+def _describe_wider_role(ref: Ref, old: Json, new: Json) -> str:
+    if rule := next(uncovered_rules(parse_role_rules(new), parse_role_rules(old)), None):
         return f"allows {', '.join(rule.verbs)} on {', '.join(rule.resources or rule.paths)}"
     if new.get("aggregationRule") not in (None, old.get("aggregationRule")):
         return "aggregates the rules of other ClusterRoles"
@@ -89,14 +89,14 @@ def _wider_role(ref: Ref, old: Json, new: Json) -> str:
     return ""
 
 
-def _wider_binding(old: Json | None, new: Json) -> str:
+def _describe_wider_binding(old: Json | None, new: Json) -> str:
     role = new["roleRef"]
     had = old.get("subjects", ()) if old and old["roleRef"] == role else ()
     added = [f"{s['kind']} {s['name']}" for s in new.get("subjects", ()) if s not in had]
     return f"gives the {role['kind']} {role['name']} to {', '.join(added)}" if added else ""
 
 
-def _wider_policy(old: Json | None, spec: Json, *, is_isolated: bool) -> str:
+def _describe_wider_policy(old: Json | None, spec: Json, *, is_isolated: bool) -> str:
     if old is None:
         allows = is_isolated and (spec.get("ingress") or spec.get("egress"))
         return "may allow traffic that other NetworkPolicies block" if allows else ""
@@ -113,9 +113,9 @@ def _wider_policy(old: Json | None, spec: Json, *, is_isolated: bool) -> str:
     return ""
 
 
-def _weaker_limits(ref: Ref, old: Json, new: Json) -> str:
+def _describe_weaker_limits(ref: Ref, old: Json, new: Json) -> str:
     if ref.kind == k.NAMESPACE:
-        return _weaker_namespace(old["metadata"], new["metadata"])
+        return _describe_weaker_namespace(old["metadata"], new["metadata"])
     if ref.kind == k.RESOURCE_QUOTA:
         was, spec = old.get("spec", {}), new.get("spec", {})
         hard = spec.get("hard", {})
@@ -129,7 +129,7 @@ def _weaker_limits(ref: Ref, old: Json, new: Json) -> str:
     return ""
 
 
-def _weaker_namespace(old: Json, new: Json) -> str:
+def _describe_weaker_namespace(old: Json, new: Json) -> str:
     was, labels = old.get("labels", {}), new.get("labels", {})
     had, notes = old.get("annotations", {}), new.get("annotations", {})
     if fence.is_fenced(was) and not fence.is_fenced(labels):

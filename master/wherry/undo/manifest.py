@@ -44,7 +44,7 @@ def controller_of(obj: Json) -> Json | None:
     return next((each for each in owners if each.get("controller")), None)
 
 
-def defined_kind(crd: Json) -> Kind:
+def crd_kind(crd: Json) -> Kind:
     """Return a definition's kind; in the stored version if possible, which needs no webhook."""
     spec = crd["spec"]
     version = max(spec["versions"], key=lambda each: (each["served"], each["storage"]))
@@ -73,7 +73,7 @@ def has_finished(kind: Kind, obj: Json) -> bool:
     return kind == k.POD and status.get("phase") in ("Succeeded", "Failed")
 
 
-def manifest(kind: Kind, obj: Json) -> Json:
+def creation_manifest(kind: Kind, obj: Json) -> Json:
     """Return the body that creates `obj` again, without its ownerReferences."""
     body: Json = orjson.loads(orjson.dumps(obj))
     body.pop("status", None)
@@ -90,12 +90,12 @@ def manifest(kind: Kind, obj: Json) -> Json:
         "annotations": notes,
         "finalizers": [each for each in old.get("finalizers", ()) if each not in _OF_A_DELETION],
     }
-    _drop_assigned(kind, body)
+    _drop_assigned_fields(kind, body)
     body["metadata"] = {name: value for name, value in meta.items() if value}
     return body
 
 
-def _drop_assigned(kind: Kind, obj: Json) -> None:
+def _drop_assigned_fields(kind: Kind, obj: Json) -> None:
     """Remove in place the fields that tie `obj` to its uid, its node or its volume."""
     meta, spec = obj["metadata"], obj.get("spec", {})
     if kind == k.JOB and not spec.get("manualSelector"):
@@ -121,12 +121,12 @@ def _drop_assigned(kind: Kind, obj: Json) -> None:
         obj.pop("rules", None)
 
 
-def changeable(kind: Kind, obj: Json) -> Json:
+def mutable_fields(kind: Kind, obj: Json) -> Json:
     """Return the fields that an undo sets in an object that exists.
 
     It keeps its finalizers, a Service its cluster IPs, and a claim its binding.
     """
-    body = manifest(kind, obj)
+    body = creation_manifest(kind, obj)
     body["metadata"].pop("finalizers", None)
     spec = body.get("spec", {})
     if kind == k.SERVICE and spec.get("clusterIP") != "None":
@@ -138,7 +138,7 @@ def changeable(kind: Kind, obj: Json) -> Json:
 
 
 def patch_between(old: Json, new: Json) -> Json:
-    """Return the JSON merge patch between two results of `changeable`."""
+    """Return the JSON merge patch between two results of `mutable_fields`."""
     # Controllers' annotations are in neither, and must outlive the last one of a user.
     old, new = (each | {"metadata": {"annotations": {}} | each["metadata"]} for each in (old, new))
     return _merge_patch(old, new)

@@ -24,7 +24,7 @@ from wherry.control.explanation import Ref
 from wherry.explain.changes import format_moment
 from wherry.explain.observe.deleted import last_deletion
 from wherry.explain.observe.recorded import is_deletion
-from wherry.undo.manifest import changeable
+from wherry.undo.manifest import mutable_fields
 
 MANAGER: Final = "wherry-undo"
 MANAGER_WITH_TIME: Final = "wherry-undo-to"
@@ -42,12 +42,12 @@ _DEPLOYERS: Final = ("deploy", "helm")
 """The field managers of the manifests directory and the add-on `helm`, which write for a user."""
 
 
-def just_before(change: Change) -> float:
+def time_just_before(change: Change) -> float:
     """Return the last time at which `change` had not happened."""
     return change.time - 1e-6
 
 
-def version_of(change: Change) -> Json:
+def object_of_change(change: Change) -> Json:
     """Return the object in one of an object's changes."""
     obj: Json = orjson.loads(bytes(change.object))
     return obj
@@ -80,10 +80,12 @@ def change_to_undo(ref: Ref, changes: Sequence[Change]) -> Change | None:
 def _has_effect(ref: Ref, before: Change, change: Change) -> bool:
     if ref.kind == k.SECRET:  # the history does not show a change of its values
         return before.revision != change.revision
-    return changeable(ref.kind, version_of(before)) != changeable(ref.kind, version_of(change))
+    return mutable_fields(ref.kind, object_of_change(before)) != mutable_fields(
+        ref.kind, object_of_change(change)
+    )
 
 
-def last_burst(changes: Sequence[Change], namespace: str) -> list[Change]:
+def last_deletion_burst(changes: Sequence[Change], namespace: str) -> list[Change]:
     """Return the last run of deletions by one user in a namespace, from a list of all changes."""
     burst: list[Change] = []
     for change in reversed(changes):
@@ -97,7 +99,7 @@ def last_burst(changes: Sequence[Change], namespace: str) -> list[Change]:
     return burst
 
 
-def check_recording(span: Span) -> None:
+def check_history_current(span: Span) -> None:
     """Refuse a history that lags: the change to undo may be missing from it."""
     if span.problem:
         raise ConfigError(
@@ -106,7 +108,7 @@ def check_recording(span: Span) -> None:
         )
 
 
-def check_seen(ref: Ref, change: Change, span: Span) -> None:
+def check_not_in_gap(ref: Ref, change: Change, span: Span) -> None:
     """Refuse a change that happened in a gap, where the state just before it is unknown."""
     for gap in span.gaps if change.found else ():
         if gap.since < change.time <= gap.until:

@@ -5,7 +5,7 @@
     there     different            update
     missing   there                none: it is named, and stays
 
-The order of the steps is that of `stage_of`.
+The order of the steps is that of `write_stage`.
 """
 
 import shlex
@@ -24,21 +24,28 @@ from wherry.api.objects.secret_copy import may_be_copy
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref, Write
 from wherry.explain import fix
-from wherry.explain.observe.recorded import who
+from wherry.explain.observe.recorded import change_author
 from wherry.explain.reader import CachedReader
 from wherry.undo import claims
-from wherry.undo.consent import BINDINGS, Consent, Risk, is_protection, user_of, widening
+from wherry.undo.consent import (
+    BINDINGS,
+    Consent,
+    Risk,
+    describe_widened_access,
+    restricts_namespace,
+    subject_user_name,
+)
 from wherry.undo.manifest import (
     TOKEN,
     UNDONE,
-    changeable,
     has_finished,
     is_generated,
     is_terminating,
+    mutable_fields,
 )
 from wherry.undo.moment import MANAGER
-from wherry.undo.report import command_line
-from wherry.undo.situation import Plan, Situation, Step
+from wherry.undo.report import undo_command_line
+from wherry.undo.situation import UndoPlan, UndoState, UndoStep
 
 _HELM_RELEASE: Final = "helm.sh/release.v1"
 _ORDER: Final[Sequence[Sequence[Kind]]] = (
@@ -50,7 +57,7 @@ _ORDER: Final[Sequence[Sequence[Kind]]] = (
 )
 
 
-def stage_of(ref: Ref) -> int:
+def write_stage(ref: Ref) -> int:
     """Return an object's place in the order of the writes; one stage's writes run side by side.
 
     Protections precede all that they restrict. Secrets come early, because the store forgets their
@@ -60,7 +67,7 @@ def stage_of(ref: Ref) -> int:
     """
     if ref.kind in (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION):
         return 0
-    if is_protection(ref):
+    if restricts_namespace(ref):
         return 1
     listed = (index for index, kinds in enumerate(_ORDER) if ref.kind in kinds)
     return 2 + next(listed, len(_ORDER) + (ref.kind not in k.KINDS))
@@ -71,12 +78,12 @@ def version_key(obj: Json) -> tuple[str, str]:
     return obj["metadata"]["uid"], obj["metadata"]["resourceVersion"]
 
 
-def needs_values(secret: Json) -> bool:
+def lacks_secret_values(secret: Json) -> bool:
     """Tell whether a Secret from the history lacks values; a token controller makes new ones."""
     return bool(secret.get("data")) and secret.get("type") != TOKEN
 
 
-def wanted_secrets(situation: Situation) -> dict[tuple[str, str], Ref]:
+def wanted_secrets(situation: UndoState) -> dict[tuple[str, str], Ref]:
     """Return the past versions of Secrets whose values the plan can use."""
     present = {version_key(obj) for ref, obj in situation.actual.items() if ref.kind == k.SECRET}
     return {
@@ -84,19 +91,19 @@ def wanted_secrets(situation: Situation) -> dict[tuple[str, str], Ref]:
         for objects in (situation.desired, situation.deleted_with, situation.last)
         for ref, obj in objects.items()
         if ref.kind == k.SECRET and ref in situation.desired
-        if needs_values(obj) and version_key(obj) not in present
+        if lacks_secret_values(obj) and version_key(obj) not in present
     }
 
 
-def make_plan(situation: Situation) -> Plan:
+def make_plan(situation: UndoState) -> UndoPlan:
     """Return the steps that give the objects their state of `situation.time`."""
-    plan, desired = Plan(situation), situation.desired
-    for ref in sorted(desired, key=lambda r: (stage_of(r), r.kind.kind, r.namespace, r.name)):
+    plan, desired = UndoPlan(situation), situation.desired
+    for ref in sorted(desired, key=lambda r: (write_stage(r), r.kind.kind, r.namespace, r.name)):
         if step := _plan_object(plan, ref):
             plan.steps.append(step)
     lost = {s.ref: desired[s.ref] for s in plan.steps if s.data}
     for index, step in enumerate(plan.steps if lost else ()):
-        needs = (r for r in lost if claims.would_create(step.ref, step.desired, r, lost[r]))
+        needs = (r for r in lost if claims.would_recreate_claim(step.ref, step.desired, r, lost[r]))
         plan.steps[index] = replace(step, needs=tuple(needs))
     if situation.target.kind in (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION):
         since = ((ref, obj) for ref, obj in situation.actual.items() if ref not in desired)
@@ -108,13 +115,13 @@ def make_plan(situation: Situation) -> Plan:
     if situation.successor and plan.steps:
         plan.risk = Risk(
             Consent.ACCESS,
-            f"{situation.target} was recreated by {who(situation.successor)}: whoever has "
+            f"{situation.target} was recreated by {change_author(situation.successor)}: whoever has "
             "rights in it now gets the former objects, Secrets and data",
         )
     return plan
 
 
-def _plan_object(plan: Plan, ref: Ref) -> Step | None:
+def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     situation = plan.situation
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     is_claim = ref.kind == k.PERSISTENT_VOLUME_CLAIM
@@ -126,25 +133,25 @@ def _plan_object(plan: Plan, ref: Ref) -> Step | None:
     if reason := _reason_to_skip(situation, ref):
         plan.skipped[ref] = reason
         return None
-    if reason := _obstacle(situation, ref):
+    if reason := _blocking_reason(situation, ref):
         plan.missing[ref] = reason
         return None
     if ref.kind in BINDINGS and (removed := _removed_subjects(situation, desired, actual)):
-        plan.skipped[ref] = f"user {user_of(removed[0])} was removed, and is not restored"
+        plan.skipped[ref] = f"user {subject_user_name(removed[0])} was removed, and is not restored"
         desired = desired | {"subjects": [s for s in desired["subjects"] if s not in removed]}
         if not desired["subjects"]:
             return None
-    if (whole := _with_values(situation, ref, desired)) is None:
+    if (whole := _with_secret_values(situation, ref, desired)) is None:
         plan.missing[ref] = f"its values of that time were not found: {situation.no_secrets}"
         return None
-    if (step := _step(situation, ref, whole)) is None:
+    if (step := _build_step(situation, ref, whole)) is None:
         return None
     if is_claim and (actual is None or ref in situation.restoring):
-        return _with_data(situation, step)
+        return _with_data_source(situation, step)
     return _with_risk(situation, step)
 
 
-def _reason_to_skip(situation: Situation, ref: Ref) -> str:
+def _reason_to_skip(situation: UndoState, ref: Ref) -> str:
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     if ref.namespace == fence.USERS and ref.kind in (k.SERVICE_ACCOUNT, k.SECRET) and not actual:
         return "a removed user or token is never restored; 'wherry user add' creates a new one"
@@ -163,7 +170,7 @@ def _reason_to_skip(situation: Situation, ref: Ref) -> str:
     return ""
 
 
-def _obstacle(situation: Situation, ref: Ref) -> str:
+def _blocking_reason(situation: UndoState, ref: Ref) -> str:
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     if actual is None:
         return ""
@@ -175,10 +182,10 @@ def _obstacle(situation: Situation, ref: Ref) -> str:
     is_same = desired["metadata"]["uid"] in (meta["uid"], meta.get("annotations", {}).get(UNDONE))
     if is_same or volume in (None, actual["spec"].get("volumeName")):
         return ""
-    data = _data_of(situation, ref)
-    if isinstance(data, claims.Retained):
+    data = _claim_data_source(situation, ref)
+    if isinstance(data, claims.RetainedVolume):
         source = f"its retained volume {data.volume['metadata']['name']}"
-    elif isinstance(data, claims.Backup):
+    elif isinstance(data, claims.BackupSource):
         source = f"its backup of {format_time(data.time)}"
     else:
         return (
@@ -186,26 +193,26 @@ def _obstacle(situation: Situation, ref: Ref) -> str:
         )
     return (
         f"it was recreated, and the former data is in {source}. If you do not need what it has "
-        f"now, scale its pods to 0, delete it, and run: {command_line(ref, situation.time)}"
+        f"now, scale its pods to 0, delete it, and run: {undo_command_line(ref, situation.time)}"
     )
 
 
-def _data_of(
-    situation: Situation, ref: Ref
-) -> claims.Retained | claims.Backup | claims.Lost | None:
+def _claim_data_source(
+    situation: UndoState, ref: Ref
+) -> claims.RetainedVolume | claims.BackupSource | claims.LostData | None:
     claim, volume = situation.last.get(ref, situation.desired[ref]), situation.volumes.get(ref, {})
     return claims.data_source(ref, claim, volume, has_backups=situation.has_backups)
 
 
-def _removed_subjects(situation: Situation, desired: Json, actual: Json | None) -> list[Json]:
+def _removed_subjects(situation: UndoState, desired: Json, actual: Json | None) -> list[Json]:
     present = (
         actual.get("subjects", ()) if actual and actual["roleRef"] == desired["roleRef"] else ()
     )
     added = (each for each in desired.get("subjects", ()) if each not in present)
-    return [each for each in added if user_of(each) in situation.removed_users]
+    return [each for each in added if subject_user_name(each) in situation.removed_users]
 
 
-def _with_values(situation: Situation, ref: Ref, obj: Json) -> Json | None:
+def _with_secret_values(situation: UndoState, ref: Ref, obj: Json) -> Json | None:
     """Return `obj` without anything that the history has emptied; None if its values are unknown."""
     if ref.kind != k.SECRET:
         return obj
@@ -213,23 +220,26 @@ def _with_values(situation: Situation, ref: Ref, obj: Json) -> Json | None:
         return actual
     if found := situation.secrets.get(version_key(obj)):
         return found | {"metadata": found["metadata"] | {"resourceVersion": version_key(obj)[1]}}
-    if needs_values(obj):
+    if lacks_secret_values(obj):
         return None
     notes = obj["metadata"].get("annotations", {})
     kept = {name: text for name, text in notes.items() if text and not may_be_copy(name, text)}
     return obj | {"metadata": obj["metadata"] | {"annotations": kept}}
 
 
-def _step(situation: Situation, ref: Ref, desired: Json) -> Step | None:
+def _build_step(situation: UndoState, ref: Ref, desired: Json) -> UndoStep | None:
     """Return the step that makes the object as `desired`; None if it is so."""
     actual, meta = situation.actual.get(ref), desired["metadata"]
     references = [r for r in meta.get("ownerReferences", ()) if r["uid"] in situation.owners]
     owners = tuple((each, situation.owners[each["uid"]]) for each in references)
     present = actual["metadata"].get("ownerReferences", ()) if actual else ()
-    has_owners = _names(present) in (_names(references), _names(meta.get("ownerReferences", ())))
+    has_owners = _reference_names(present) in (
+        _reference_names(references),
+        _reference_names(meta.get("ownerReferences", ())),
+    )
     # Helm 4 and `kubectl apply --server-side` would conflict with the fields that an undo owns.
     applied = any(each["operation"] == "Apply" for each in meta.get("managedFields", ()))
-    step = Step(
+    step = UndoStep(
         ref=ref,
         verb="update" if actual else "create",
         desired=desired,
@@ -238,14 +248,14 @@ def _step(situation: Situation, ref: Ref, desired: Json) -> Step | None:
         managers=meta["managedFields"] if applied else None,
     )
     if actual is None:
-        is_plain = changeable(ref.kind, desired).keys() == {"apiVersion", "kind", "metadata"}
+        is_plain = mutable_fields(ref.kind, desired).keys() == {"apiVersion", "kind", "metadata"}
         is_default = (ref.kind, ref.name) == (k.SERVICE_ACCOUNT, "default")
         if is_default and is_plain and not meta.keys() & {"labels", "annotations"}:
             return None  # it comes with the namespace
         cause = situation.cause
         is_pruned = cause and ref == situation.target and not cause.manager.startswith("kubectl")
         return replace(step, notes=_manager_notes(ref, desired)) if is_pruned else step
-    if changeable(ref.kind, actual) != changeable(ref.kind, desired):
+    if mutable_fields(ref.kind, actual) != mutable_fields(ref.kind, desired):
         return replace(step, notes=_manager_notes(ref, actual))
     if lost_cluster_ip(step):
         return step
@@ -253,7 +263,7 @@ def _step(situation: Situation, ref: Ref, desired: Json) -> Step | None:
     return step if lacks_managers or not has_owners or ref in situation.restoring else None
 
 
-def lost_cluster_ip(step: Step) -> str:
+def lost_cluster_ip(step: UndoStep) -> str:
     """Return the former cluster IP of a Service that exists with another one; else ""."""
     if step.ref.kind != k.SERVICE or step.actual is None:
         return ""
@@ -261,7 +271,7 @@ def lost_cluster_ip(step: Step) -> str:
     return "" if "None" in (then, now) or then == now else str(then)
 
 
-def _names(references: Sequence[Json]) -> set[tuple[str, str]]:
+def _reference_names(references: Sequence[Json]) -> set[tuple[str, str]]:
     return {(each["kind"], each["name"]) for each in references}
 
 
@@ -270,31 +280,31 @@ def _is_owned_by_undo(obj: Json) -> bool:
     return any(each.get("manager", "").startswith(MANAGER) for each in entries)
 
 
-def _with_data(situation: Situation, step: Step) -> Step:
+def _with_data_source(situation: UndoState, step: UndoStep) -> UndoStep:
     ref = step.ref
-    data = _data_of(situation, ref)
-    if isinstance(data, claims.Lost):
+    data = _claim_data_source(situation, ref)
+    if isinstance(data, claims.LostData):
         return replace(step, data=data, risk=Risk(Consent.EMPTY_VOLUMES, data.reason))
-    if isinstance(data, claims.Backup) and situation.volumes.get(ref, {}) is None:
+    if isinstance(data, claims.BackupSource) and situation.volumes.get(ref, {}) is None:
         note = "if its volume was retained, an administrator's undo gets newer data from there"
         return replace(step, data=data, notes=(*step.notes, note))
     return replace(step, data=data)
 
 
-def _with_risk(situation: Situation, step: Step) -> Step:
+def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
     ref = step.ref
     former = situation.deleted_with.get(ref)
-    if (risk := _risk(situation, step, former or step.actual)) is None:
+    if (risk := _find_risk(situation, step, former or step.actual)) is None:
         return step
-    whole = former and _with_values(situation, ref, former)
+    whole = former and _with_secret_values(situation, ref, former)
     if whole and ref.kind in BINDINGS and _removed_subjects(situation, whole, step.actual):
         whole = None
-    return replace(step, risk=risk, fallback=_step(situation, ref, whole) if whole else None)
+    return replace(step, risk=risk, fallback=_build_step(situation, ref, whole) if whole else None)
 
 
-def _risk(situation: Situation, step: Step, baseline: Json | None) -> Risk | None:
+def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> Risk | None:
     ref, desired = step.ref, step.desired
-    if ref.kind == k.SECRET and _is_older(situation, step):
+    if ref.kind == k.SECRET and _restores_older_secret(situation, step):
         return Risk(Consent.OLD_SECRETS, "its values were replaced since, perhaps after a leak")
     if ref.kind == k.PERSISTENT_VOLUME and step.actual is None:
         if desired["spec"].get("persistentVolumeReclaimPolicy") != "Retain":
@@ -304,13 +314,13 @@ def _risk(situation: Situation, step: Step, baseline: Json | None) -> Risk | Non
         each.kind == ref.kind and each != ref
         for each in (*situation.actual, *situation.deleted_with)
     )
-    reason = widening(ref, baseline, desired, is_isolated=is_isolated)
+    reason = describe_widened_access(ref, baseline, desired, is_isolated=is_isolated)
     return Risk(Consent.ACCESS, f"it {reason}") if reason else None
 
 
-def _is_older(situation: Situation, step: Step) -> bool:
+def _restores_older_secret(situation: UndoState, step: UndoStep) -> bool:
     """Tell whether a Secret gets other values than the last ones that it had."""
-    if not needs_values(step.desired) or step.desired.get("type") == _HELM_RELEASE:
+    if not lacks_secret_values(step.desired) or step.desired.get("type") == _HELM_RELEASE:
         return False
     if step.actual:
         return bool(step.actual.get("data") != step.desired["data"])
@@ -321,7 +331,7 @@ def _is_older(situation: Situation, step: Step) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _OneObject:
+class _SingleObjectReader:
     """A `Reader` of `wherry why` that knows one object."""
 
     obj: Json
@@ -338,5 +348,5 @@ class _OneObject:
 
 def _manager_notes(ref: Ref, obj: Json) -> tuple[str, ...]:
     """Return what `wherry why` says about the Helm release, stack or file that manages `obj`."""
-    found = fix.make(CachedReader(_OneObject(obj)), Write("patch", ref))
+    found = fix.make_fix(CachedReader(_SingleObjectReader(obj)), Write("patch", ref))
     return (found.undone_by,) if found and found.undone_by else ()

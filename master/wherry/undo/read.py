@@ -29,19 +29,19 @@ from wherry.explain.changes import format_moment
 from wherry.explain.observe.deleted import last_deletion
 from wherry.explain.observe.recorded import is_deletion
 from wherry.undo import claims, moment
-from wherry.undo.consent import BINDINGS, is_protection, user_of
+from wherry.undo.consent import BINDINGS, restricts_namespace, subject_user_name
 from wherry.undo.manifest import (
     TRANSIENT,
     UNDONE,
-    changeable,
     controller_of,
-    defined_kind,
+    crd_kind,
     is_generated,
     is_terminating,
+    mutable_fields,
     patch_between,
 )
-from wherry.undo.report import burst_hint, command_line
-from wherry.undo.situation import Objects, Situation
+from wherry.undo.report import deletion_burst_hint, undo_command_line
+from wherry.undo.situation import Objects, UndoState
 
 T = TypeVar("T")
 _AT_ONCE: Final = 8
@@ -53,7 +53,7 @@ _CHANGING: Final = (k.SECRET, k.PERSISTENT_VOLUME_CLAIM, k.JOB, k.POD)
 """Kinds whose last version decides: was the password replaced, is there a backup, has it run?"""
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
+async def run_concurrently(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
     """Run `work` for several items at a time, until the first `WherryError`, and raise that.
 
     Requests that are under way then may end: the outcome of a cancelled write would be unknown.
@@ -76,23 +76,23 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -
         raise errors[0]
 
 
-def path_of(ref: Ref) -> str:
+def rest_path(ref: Ref) -> str:
     """Return an object's REST path."""
     return ref.kind.path(quote(ref.namespace, safe=""), quote(ref.name, safe=""))
 
 
-async def get(api: RestApi, ref: Ref, time: float | None = None) -> Json | None:
+async def get_object(api: RestApi, ref: Ref, time: float | None = None) -> Json | None:
     """Return an object as it is, or as it was at `time`; None if there is none."""
-    path = path_of(ref) if time is None else history.past_path(path_of(ref), time)
+    path = rest_path(ref) if time is None else history.past_path(rest_path(ref), time)
     with suppress(NotFoundError):
         obj: Json = orjson.loads(await api.request("GET", path))
         return obj
     return None
 
 
-async def read_situation(
+async def read_undo_state(
     api: RestApi, target: Ref, when: str, say: Callable[[str], None]
-) -> Situation:
+) -> UndoState:
     """Read all that a plan needs, except the values of Secrets.
 
     Args:
@@ -108,7 +108,7 @@ async def read_situation(
         raise ConfigError(f"{target.kind.qualified} are records or requests, and cannot be undone")
     await history.required_span(api)
     try:
-        return await _Reader(api, target, say).read(when)
+        return await _UndoStateReader(api, target, say).read(when)
     except ForbiddenError as error:
         if target.kind not in _WITH_CONTENT:
             raise
@@ -118,25 +118,25 @@ async def read_situation(
         ) from error
 
 
-class _Reader:
+class _UndoStateReader:
     def __init__(self, api: RestApi, target: Ref, say: Callable[[str], None]) -> None:
         self._api, self._target, self._say = api, target, say
         self._former = target.kind == k.NAMESPACE
         self._kinds: dict[str, Kind] = {}
-        self._situation = Situation(target=target, time=0, now=0)
+        self._situation = UndoState(target=target, time=0, now=0)
 
-    async def read(self, when: str) -> Situation:
+    async def read(self, when: str) -> UndoState:
         api, target, situation = self._api, self._target, self._situation
         actual = await self._get_when_settled()
-        changes = await self._changes(target)
+        changes = await self._list_changes(target)
         span = await history.required_span(api)
-        moment.check_recording(span)
+        moment.check_history_current(span)
         situation.now = span.now
         if when:
             situation.time = parse_moment(when, span.now)
         else:
-            situation.cause = await self._find_cause(changes, span)
-            situation.time = moment.just_before(situation.cause)
+            situation.cause = await self._find_change_to_undo(changes, span)
+            situation.time = moment.time_just_before(situation.cause)
         situation.desired[target] = await self._get_desired(actual)
         if actual:
             situation.actual[target] = actual
@@ -151,7 +151,7 @@ class _Reader:
             await self._read_dependents(target.namespace)
         if target.kind == k.NETWORK_POLICY:
             situation.actual |= await self._list(target.kind, target.namespace)
-        await for_each(list(situation.desired), self._read_details)
+        await run_concurrently(list(situation.desired), self._read_details)
         return situation
 
     async def _get_when_settled(self) -> Json | None:
@@ -160,34 +160,34 @@ class _Reader:
         if target.namespace and target.kind.namespaced:
             with suppress(ForbiddenError):
                 home = Ref(k.NAMESPACE, target.namespace)
-                if (found := await get(self._api, home)) is None or is_terminating(found):
+                if (found := await get_object(self._api, home)) is None or is_terminating(found):
                     raise ConfigError(
-                        f"there is no {home}. If it was deleted: {command_line(home)}"
+                        f"there is no {home}. If it was deleted: {undo_command_line(home)}"
                     )
         waited_s = 0
-        while (actual := await get(self._api, target)) and is_terminating(actual):
+        while (actual := await get_object(self._api, target)) and is_terminating(actual):
             if target.kind not in _WITH_CONTENT or waited_s == _TERMINATING_S:
-                raise ConfigError(_still_terminating(target, actual))
+                raise ConfigError(_terminating_message(target, actual))
             if not waited_s:
                 self._say(f"waiting until the deletion of {target} has finished")
             await asyncio.sleep(1)
             waited_s += 1
         return actual
 
-    async def _find_cause(self, changes: Sequence[Change], span: Span) -> Change:
+    async def _find_change_to_undo(self, changes: Sequence[Change], span: Span) -> Change:
         target, situation = self._target, self._situation
         cause = moment.change_to_undo(target, changes)
         if target.kind == k.NAMESPACE:
             is_deleted = cause is not None and is_deletion(cause)
-            end = moment.just_before(cause) if cause and is_deleted else span.now
+            end = moment.time_just_before(cause) if cause and is_deleted else span.now
             begin = end - (5 * moment.BURST_S if is_deleted else _BURST_SEARCH_S)
             namespace = "" if is_deleted else target.name  # a former one's list is closed
             found = history.all_changes(self._api, namespace, since=max(begin, 0), until=end)
-            burst = moment.last_burst([each async for each in found], target.name)
+            burst = moment.last_deletion_burst([each async for each in found], target.name)
             if burst and (not is_deleted or end - burst[-1].time < moment.BURST_S):
                 situation.burst = burst
         if cause is not None:
-            moment.check_seen(target, cause, span)
+            moment.check_not_in_gap(target, cause, span)
             return cause
         begins = format_moment(span.trimmed.get(target.namespace, span.since), None)
         if not changes:
@@ -195,7 +195,7 @@ class _Reader:
             raise NotFoundError(f"{target}{place} is not in the history, which begins at {begins}")
         text = f"no user has changed or deleted {target} in the history, which begins at {begins}"
         if situation.burst:
-            text += f". {burst_hint(target, situation.burst)}"
+            text += f". {deletion_burst_hint(target, situation.burst)}"
         elif target.kind == k.NAMESPACE:
             text += f". For its objects, give --to a time from 'wherry history -n {target.name}'"
         elif not changes[-1].found:
@@ -204,7 +204,7 @@ class _Reader:
 
     async def _get_desired(self, actual: Json | None) -> Json:
         target, cause, time = self._target, self._situation.cause, self._situation.time
-        then = await get(self._api, target, time)
+        then = await get_object(self._api, target, time)
         if then is None or (is_terminating(then) and target.kind != k.PERSISTENT_VOLUME_CLAIM):
             state = "was being deleted" if then else "did not exist"
             where = f" -n {target.namespace}" if target.namespace else ""
@@ -218,14 +218,14 @@ class _Reader:
             raise ConfigError(f"{maker} manages {target}, so undo the change there")
         if target.kind == k.PERSISTENT_VOLUME and not actual:
             # Its owner may have saved the data by setting Retain while it was being deleted.
-            last = moment.version_of((await self._changes(target))[-1])["spec"]
+            last = moment.object_of_change((await self._list_changes(target))[-1])["spec"]
             if last.get("persistentVolumeReclaimPolicy") == "Retain":
                 then["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
         if not cause or not actual or is_deletion(cause) or target.kind == k.SECRET:
             return then
         # Only that change is taken back: what controllers have written since, stays.
-        after = await get(self._api, target, cause.time) or actual
-        back = patch_between(changeable(target.kind, after), changeable(target.kind, then))
+        after = await get_object(self._api, target, cause.time) or actual
+        back = patch_between(mutable_fields(target.kind, after), mutable_fields(target.kind, then))
         kept = {
             name: then["metadata"].get(name, []) for name in ("managedFields", "ownerReferences")
         }
@@ -236,9 +236,7 @@ class _Reader:
         situation, name = self._situation, self._target.name
         definitions = await self._list(k.CUSTOM_RESOURCE_DEFINITION, "", situation.time)
         deleted = {
-            defined_kind(crd): ref
-            for ref, crd in definitions.items()
-            if ref.name not in self._kinds
+            crd_kind(crd): ref for ref, crd in definitions.items() if ref.name not in self._kinds
         }
         self._kinds |= {kind.qualified: kind for kind in deleted}
         kinds = [e for e in self._kinds.values() if e.namespaced and e.qualified not in TRANSIENT]
@@ -252,44 +250,46 @@ class _Reader:
                 elif found:
                     situation.desired[deleted[kind]] = definitions[deleted[kind]]
 
-        await for_each(kinds, read_kind)
+        await run_concurrently(kinds, read_kind)
         later = [each for each in changes if each.time > situation.time]
         if (deletion := last_deletion(later)) is None:
             return
         created = [each for each in later if each.type == "ADDED"]
         strangers = (each for each in created if not each.manager.startswith(moment.MANAGER))
         situation.successor = next(strangers, None)
-        await self._read_rewritten(name, [each for each in created if each.time > deletion.time])
+        await self._read_rewritten_objects(
+            name, [each for each in created if each.time > deletion.time]
+        )
         if not (situation.successor or deletion.found):
-            await self._read_deleted_with(moment.just_before(deletion), kinds)
+            await self._read_deletion_baseline(moment.time_just_before(deletion), kinds)
 
-    async def _read_deleted_with(self, time: float, kinds: Sequence[Kind]) -> None:
+    async def _read_deletion_baseline(self, time: float, kinds: Sequence[Kind]) -> None:
         """Read what the namespace had when its deletion began, as the baseline for consents."""
         situation, target = self._situation, self._target
         found = dict(situation.desired) if situation.cause else {}
 
         async def read_kind(kind: Kind) -> None:
-            if is_protection(Ref(kind, "")) or kind in (k.ROLE, k.ROLE_BINDING, k.SECRET):
+            if restricts_namespace(Ref(kind, "")) or kind in (k.ROLE, k.ROLE_BINDING, k.SECRET):
                 found.update(await self._list(kind, target.name, time))
 
         if situation.cause is None:
-            found[target] = await get(self._api, target, time) or situation.desired[target]
-            await for_each(kinds, read_kind)
+            found[target] = await get_object(self._api, target, time) or situation.desired[target]
+            await run_concurrently(kinds, read_kind)
         for ref, obj in found.items():
             if ref not in situation.rewritten and not is_terminating(obj):
                 situation.deleted_with[ref] = obj
-                if is_protection(ref):  # it was created since that time, so it stays
+                if restricts_namespace(ref):  # it was created since that time, so it stays
                     situation.desired.setdefault(ref, obj)
         # The Namespace itself is not in its own list of changes.
         if actual := situation.actual.get(target):
-            changes = await self._changes(target)
+            changes = await self._list_changes(target)
             own = [each for each in changes if each.uid == actual["metadata"]["uid"]]
             if any(each.type == "MODIFIED" and moment.is_by_user(each) for each in own):
                 situation.deleted_with.pop(target, None)
 
     async def _read_custom_objects(self, changes: Sequence[Change], span: Span) -> None:
         situation, target = self._situation, self._target
-        kind = self._kinds.get(target.name) or defined_kind(situation.desired[target])
+        kind = self._kinds.get(target.name) or crd_kind(situation.desired[target])
         for namespace, begins in span.trimmed.items():
             if kind.namespaced and begins > situation.time:
                 raise ConfigError(
@@ -303,18 +303,21 @@ class _Reader:
         situation.desired |= found
         for namespace in sorted({ref.namespace for ref in found} - {""}):
             home = Ref(k.NAMESPACE, namespace)
-            then, now = await get(self._api, home, situation.time), await get(self._api, home)
+            then, now = (
+                await get_object(self._api, home, situation.time),
+                await get_object(self._api, home),
+            )
             if then and now and then["metadata"]["uid"] == now["metadata"]["uid"]:
                 await self._read_dependents(namespace)
             else:  # its next owner must not get them
                 for ref in (each for each in found if each.namespace == namespace):
                     del situation.desired[ref]
                 situation.closed.append(home)
-        await self._read_rewritten(
+        await self._read_rewritten_objects(
             "", [each for each in changes if each.time > situation.time and each.type == "ADDED"]
         )
 
-    async def _read_rewritten(self, namespace: str, creations: Sequence[Change]) -> None:
+    async def _read_rewritten_objects(self, namespace: str, creations: Sequence[Change]) -> None:
         if not creations:
             return
         since = creations[-1].time + 1e-6
@@ -334,9 +337,11 @@ class _Reader:
             with suppress(ForbiddenError):
                 then = await self._list(kind, namespace, situation.time)
                 for ref, obj in then.items():
-                    if not any(claims.would_create(*owner, ref, obj) for owner in owners.items()):
+                    if not any(
+                        claims.would_recreate_claim(*owner, ref, obj) for owner in owners.items()
+                    ):
                         continue
-                    actual = await get(self._api, ref)
+                    actual = await get_object(self._api, ref)
                     if actual is None or actual["metadata"]["uid"] != obj["metadata"]["uid"]:
                         situation.desired[ref] = obj
                         situation.actual |= {ref: actual} if actual else {}
@@ -350,23 +355,23 @@ class _Reader:
             situation.desired[ref] = actual
             return
         is_claim = ref.kind == k.PERSISTENT_VOLUME_CLAIM
-        if ref.kind in _CHANGING and (is_claim or not (actual or self._has_ended_with(ref))):
-            changes = await self._changes(ref, since=situation.time)
+        if ref.kind in _CHANGING and (is_claim or not (actual or self._is_last_version(ref))):
+            changes = await self._list_changes(ref, since=situation.time)
             own = [each for each in changes if each.uid == desired["metadata"]["uid"]]
             if ref.kind == k.SECRET:
                 own = [each for each in changes if not is_deletion(each)]
             elif ref.kind == k.POD:  # a deletion makes a running pod fail
-                own = [each for each in own if not is_terminating(moment.version_of(each))]
+                own = [each for each in own if not is_terminating(moment.object_of_change(each))]
             if own:
-                situation.last[ref] = moment.version_of(own[-1])
+                situation.last[ref] = moment.object_of_change(own[-1])
         if is_claim:
             await self._read_claim(ref)
         for reference in desired["metadata"].get("ownerReferences", ()):
             await self._read_owner(ref, reference)
         if ref.kind in BINDINGS:
             for obj in (desired, situation.deleted_with.get(ref, {})):
-                for user in set(map(user_of, obj.get("subjects", ()))) - {""}:
-                    await self._read_user(user)
+                for user in set(map(subject_user_name, obj.get("subjects", ()))) - {""}:
+                    await self._check_user_removed(user)
 
     async def _is_changed_by_controllers(self, ref: Ref, actual: Json) -> bool:
         """Tell whether only controllers, such as an autoscaler, have changed an object since."""
@@ -374,12 +379,14 @@ class _Reader:
         old, new = desired["metadata"], actual["metadata"]
         if old["uid"] != new["uid"] or old["resourceVersion"] == new["resourceVersion"]:
             return False
-        if changeable(ref.kind, desired) == changeable(ref.kind, actual) or is_terminating(actual):
+        if mutable_fields(ref.kind, desired) == mutable_fields(ref.kind, actual) or is_terminating(
+            actual
+        ):
             return False
-        later = (each for each in await self._changes(ref, since=time) if each.time > time)
+        later = (each for each in await self._list_changes(ref, since=time) if each.time > time)
         return not any(moment.is_by_user(e) or e.manager == moment.MANAGER for e in later)
 
-    def _has_ended_with(self, ref: Ref) -> bool:
+    def _is_last_version(self, ref: Ref) -> bool:
         """Tell whether the desired version is known to be the last, which saves a request."""
         return bool(self._situation.cause) and ref in self._situation.deleted_with
 
@@ -390,12 +397,16 @@ class _Reader:
         is_gone = actual is None or actual["metadata"]["uid"] != claim["metadata"]["uid"]
         if is_gone and (name := claim["spec"].get("volumeName")):
             try:
-                situation.volumes[ref] = await get(self._api, Ref(k.PERSISTENT_VOLUME, name)) or {}
+                situation.volumes[ref] = (
+                    await get_object(self._api, Ref(k.PERSISTENT_VOLUME, name)) or {}
+                )
             except ForbiddenError:
                 situation.volumes[ref] = None
         if actual and UNDONE not in actual["metadata"].get("annotations", {}):
             with suppress(ForbiddenError):
-                if await get(self._api, Ref(BACKUP_TASK, claims.task_name(claim), ref.namespace)):
+                if await get_object(
+                    self._api, Ref(BACKUP_TASK, claims.restore_task_name(claim), ref.namespace)
+                ):
                     situation.restoring.add(ref)
 
     async def _read_owner(self, ref: Ref, reference: Json) -> None:
@@ -407,20 +418,20 @@ class _Reader:
         owner = Ref(kind, reference["name"], ref.namespace if kind.namespaced else "")
         returns = owner in situation.desired and not is_generated(owner, situation.desired[owner])
         with suppress(ForbiddenError):
-            if returns or await get(self._api, owner):
+            if returns or await get_object(self._api, owner):
                 situation.owners[reference["uid"]] = owner
 
-    async def _read_user(self, name: str) -> None:
+    async def _check_user_removed(self, name: str) -> None:
         """Note a user as removed, unless the account of that time is known to exist still."""
         account = Ref(k.SERVICE_ACCOUNT, name, fence.USERS)
         with suppress(ForbiddenError):
-            now = await get(self._api, account)
-            then = await get(self._api, account, self._situation.time)
+            now = await get_object(self._api, account)
+            then = await get_object(self._api, account, self._situation.time)
             if now and then and now["metadata"]["uid"] == then["metadata"]["uid"]:
                 return
         self._situation.removed_users.add(name)
 
-    async def _changes(self, ref: Ref, since: float = 0.0) -> list[Change]:
+    async def _list_changes(self, ref: Ref, since: float = 0.0) -> list[Change]:
         found, token = list[Change](), ""
         while True:
             page = await history.changes(
@@ -454,7 +465,7 @@ class _Reader:
             query["continue"] = token
 
 
-def _still_terminating(target: Ref, actual: Json) -> str:
+def _terminating_message(target: Ref, actual: Json) -> str:
     text = f"{target} is still being deleted, and a deletion cannot be stopped"
     spec = actual.get("spec", {})
     keep = """kubectl patch pv {} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"""
@@ -473,7 +484,7 @@ def _still_terminating(target: Ref, actual: Json) -> str:
         return (
             f"{text}. It works as before while {claim} in {claim.namespace} exists. {policy}. "
             "Then scale the PVC's pods to 0, delete the PVC, and run this command again, "
-            f"followed by: {command_line(claim)}"
+            f"followed by: {undo_command_line(claim)}"
         )
     where = f" -n {target.namespace}" if target.namespace else ""
     return f"{text}. 'wherry why {target}{where}' says what holds it; then run this command again"

@@ -12,15 +12,15 @@ from wherry.api.history import Change
 from wherry.api.objects.secret_copy import may_be_copy
 from wherry.api.times import format_micro_time, format_time
 from wherry.control.explanation import Ref
-from wherry.explain.changes import diff, format_moment
+from wherry.explain.changes import diff_between_changes, format_moment
 from wherry.explain.observe.deleted import undo_command
-from wherry.explain.observe.recorded import is_deletion, who
-from wherry.explain.workloads.controller import duration
-from wherry.undo.claims import Backup, Retained
+from wherry.explain.observe.recorded import change_author, is_deletion
+from wherry.explain.workloads.controller import format_duration
+from wherry.undo.claims import BackupSource, RetainedVolume
 from wherry.undo.consent import Consent
-from wherry.undo.manifest import changeable, manifest
-from wherry.undo.moment import just_before
-from wherry.undo.situation import Plan, Situation, Step
+from wherry.undo.manifest import creation_manifest, mutable_fields
+from wherry.undo.moment import time_just_before
+from wherry.undo.situation import UndoPlan, UndoState, UndoStep
 
 RISKS: Final = {
     Consent.ACCESS: "Access is restored, or a protection is removed",
@@ -32,40 +32,40 @@ MAX_WHOLE: Final = 3
 """A plan with more steps only names the objects that it creates."""
 
 
-def command_line(ref: Ref, time: float | None = None, flags: Sequence[str] = ()) -> str:
+def undo_command_line(ref: Ref, time: float | None = None, flags: Sequence[str] = ()) -> str:
     """Return the `wherry undo` for an object, with `--to` if a `time` is given."""
     to = () if time is None else ("--to", format_micro_time(time))
     return undo_command(ref, *to, *flags)
 
 
-def title_of(ref: Ref, target: Ref) -> str:
+def display_name(ref: Ref, target: Ref) -> str:
     """Return an object's name, with its namespace unless that goes without saying."""
     is_known = ref.namespace in ("", target.namespace) or target.kind == k.NAMESPACE
     return str(ref) if is_known else f"{ref} in {ref.namespace}"
 
 
-def headline(situation: Situation) -> str:
+def headline(situation: UndoState) -> str:
     """Say which change is taken back, or which time returns."""
     cause, target = situation.cause, situation.target
     if cause is None:
-        age = duration(max(situation.now - situation.time, 0))
+        age = format_duration(max(situation.now - situation.time, 0))
         return f"{target} goes back to {format_micro_time(situation.time)}, {age} ago."
     verb = "deleted" if is_deletion(cause) else "changed"
-    age = duration(max(situation.now - cause.time, 0))
-    return f"{target} was {verb} {age} ago ({format_moment(cause.time, None)}) by {who(cause)}."
+    age = format_duration(max(situation.now - cause.time, 0))
+    return f"{target} was {verb} {age} ago ({format_moment(cause.time, None)}) by {change_author(cause)}."
 
 
-def burst_hint(target: Ref, burst: Sequence[Change]) -> str:
+def deletion_burst_hint(target: Ref, burst: Sequence[Change]) -> str:
     """Return the command that also brings back a run of deletions in the namespace `target`."""
     first = burst[0]
     count = len({(each.kind, each.name) for each in burst})
     return (
-        f"{who(first)} deleted {count} object(s) in it from {format_moment(first.time, None)} on. "
-        f"To bring back those: {command_line(target, just_before(first))}"
+        f"{change_author(first)} deleted {count} object(s) in it from {format_moment(first.time, None)} on. "
+        f"To bring back those: {undo_command_line(target, time_just_before(first))}"
     )
 
 
-def format_plan(plan: Plan) -> Iterator[str]:
+def format_plan(plan: UndoPlan) -> Iterator[str]:
     """Yield the plan's lines: the steps, those that need a consent, and what is left alone."""
     situation, target = plan.situation, plan.situation.target
     yield headline(situation)
@@ -80,17 +80,17 @@ def format_plan(plan: Plan) -> Iterator[str]:
             if overall:
                 yield f"  everything above: {overall.reason}"
         for step in steps:
-            yield f"  {step.verb} {title_of(step.ref, target)}"
-            yield from (f"      {note}" for note in notes_of(step, situation.now))
+            yield f"  {step.verb} {display_name(step.ref, target)}"
+            yield from (f"      {note}" for note in step_notes(step, situation.now))
             if whole or step.actual:
                 yield from (f"    {line}" for line in step_diff(step))
     yield from format_reasons("Cannot be restored:", plan.missing, target)
     yield from format_reasons("Left alone:", plan.skipped, target)
     if plan.newer:
         yield from ("", "Created since, and kept:")
-        yield from (f"  {title_of(ref, target)}" for ref in plan.newer)
+        yield from (f"  {display_name(ref, target)}" for ref in plan.newer)
     if situation.burst:
-        yield from ("", burst_hint(target, situation.burst))
+        yield from ("", deletion_burst_hint(target, situation.burst))
 
 
 def format_reasons(heading: str, reasons: Mapping[Ref, str], target: Ref) -> Iterator[str]:
@@ -98,20 +98,20 @@ def format_reasons(heading: str, reasons: Mapping[Ref, str], target: Ref) -> Ite
     if reasons:
         yield from ("", heading)
     for reason in dict.fromkeys(reasons.values()):
-        names = (title_of(ref, target) for ref, its in reasons.items() if its == reason)
+        names = (display_name(ref, target) for ref, its in reasons.items() if its == reason)
         yield f"  {', '.join(names)}: {reason}"
 
 
-def notes_of(step: Step, now: float) -> Iterator[str]:
+def step_notes(step: UndoStep, now: float) -> Iterator[str]:
     """Yield what a user must know about a step: its risk, its data, and what would undo it."""
     if step.risk:
         yield step.risk.reason
     if step.fallback:
         yield "without consent, it is restored as it was when the namespace was deleted"
-    if isinstance(step.data, Retained):
+    if isinstance(step.data, RetainedVolume):
         yield f"with its retained volume {step.data.volume['metadata']['name']}"
-    elif isinstance(step.data, Backup):
-        age = duration(max(now - step.data.time, 0))
+    elif isinstance(step.data, BackupSource):
+        age = format_duration(max(now - step.data.time, 0))
         yield f"from its backup of {format_time(step.data.time)}, {age} old; later writes are lost"
     if step.needs:
         yield f"only after {', '.join(map(str, step.needs))}"
@@ -124,21 +124,21 @@ def notes_of(step: Step, now: float) -> Iterator[str]:
     yield from step.notes
 
 
-def step_diff(step: Step) -> list[str]:
+def step_diff(step: UndoStep) -> list[str]:
     """Return the diff from the present object to the desired one."""
     kind = step.ref.kind
-    old = changeable(kind, step.actual) if step.actual else None
-    new = changeable(kind, step.desired) if old else manifest(kind, step.desired)
+    old = mutable_fields(kind, step.actual) if step.actual else None
+    new = mutable_fields(kind, step.desired) if old else creation_manifest(kind, step.desired)
     if kind == k.SECRET:
-        new, old = _masked(new, old), old and _masked(old, None)
-    return diff(_as_change(old) if old else None, _as_change(new))
+        new, old = _mask_secret(new, old), old and _mask_secret(old, None)
+    return diff_between_changes(_as_change(old) if old else None, _as_change(new))
 
 
 def _as_change(obj: Json) -> Change:
     return Change("MODIFIED", 0, 0, "", "", "", "", object=msgspec.Raw(orjson.dumps(obj)))
 
 
-def _masked(secret: Json, present: Json | None) -> Json:
+def _mask_secret(secret: Json, present: Json | None) -> Json:
     """Hide a Secret's values and their copies; mark those that differ from the `present` ones."""
     meta = secret["metadata"]
     notes = {n: _HIDDEN if may_be_copy(n, t) else t for n, t in meta.get("annotations", {}).items()}
@@ -150,16 +150,16 @@ def _masked(secret: Json, present: Json | None) -> Json:
     return secret | {"data": data, "metadata": meta | ({"annotations": notes} if notes else {})}
 
 
-def format_yaml(steps: Sequence[Step], target: Ref) -> tuple[str, dict[Ref, str]]:
+def format_yaml(steps: Sequence[UndoStep], target: Ref) -> tuple[str, dict[Ref, str]]:
     """Return the objects of `steps` for `kubectl apply`, and those that only the command can write."""
     objects, left = list[Json](), dict[Ref, str]()
     for step in steps:
         if step.ref.kind == k.SECRET:
             left[step.ref] = "the values of a Secret are never printed"
-        elif isinstance(step.data, Retained | Backup):
+        elif isinstance(step.data, RetainedVolume | BackupSource):
             left[step.ref] = "kubectl would not restore its data"
         elif claim := next((each for each in step.needs if each in left), None):
-            left[step.ref] = f"it would start with an empty {title_of(claim, target)}"
+            left[step.ref] = f"it would start with an empty {display_name(claim, target)}"
         else:
-            objects.append(manifest(step.ref.kind, step.desired))
+            objects.append(creation_manifest(step.ref.kind, step.desired))
     return yaml_text.encode_all(objects) if objects else "", left

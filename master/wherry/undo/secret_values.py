@@ -26,14 +26,14 @@ from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ConfigError, ForbiddenError, WherryError
 from wherry.api.volumes import backup
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive
 from wherry.machine.backup.contents import BEFORE_UPGRADE
-from wherry.machine.backup.encryption import saved_config
+from wherry.machine.backup.encryption import encryption_config_in_backup
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore import keys
 from wherry.machine.directory import installed_record
@@ -43,23 +43,25 @@ from wherry.machine.step_back.present import read_machine
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range, Store
 from wherry.store.raft.snapshot import MAGIC
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.tools import stopped
-from wherry.store.tools.archive import locate
-from wherry.store.tools.inspection import load
-from wherry.undo.read import get
+from wherry.store.tools.archive import open_parent_directory
+from wherry.store.tools.inspection import load_snapshot
+from wherry.undo.read import get_object
 
 Version = tuple[str, str]
 """A Secret's uid and resourceVersion."""
 
 
-class Search:
+class SecretValueSearch:
     """One search for the `wanted` versions; `found` has the whole Secrets."""
 
     def __init__(self, wanted: Mapping[Version, Ref], warn: Callable[[str], None]) -> None:
-        self._keys = {v: BUILT_IN[k.SECRET].key(r.namespace, r.name) for v, r in wanted.items()}
+        self._keys = {
+            v: BUILT_IN[k.SECRET].storage_key(r.namespace, r.name) for v, r in wanted.items()
+        }
         self._warn = warn
-        self._encryption = Encryption()
+        self._encryption = EncryptionPolicy()
         self.found: dict[Version, Json] = {}
 
     async def run(
@@ -78,14 +80,14 @@ class Search:
                 self._warn(f"cannot read the store: {error}")
         for file in files:
             self._search_file(file)
-        for file in _saved_files(directory) if directory else ():
+        for file in _snapshot_and_backup_files(directory) if directory else ():
             try:
                 self._search_file(file)
             except ConfigError as error:
                 self._warn(str(error))
         if directory and self._keys:
             try:
-                await self._search_location(api, directory, time)
+                await self._search_backup_location(api, directory, time)
             except (WherryError, OSError) as error:
                 self._warn(f"cannot read the backup location: {error}")
 
@@ -93,9 +95,9 @@ class Search:
         async with AsyncExitStack() as stack:
             store: Store
             if datastore := read_masters(directory).datastore:
-                store = await stack.enter_async_context(keys.opened(datastore))
+                store = await stack.enter_async_context(keys.open_etcd(datastore))
             elif os.path.exists(socket := directory / "store.sock"):  # noqa: ASYNC240, PTH110
-                store = StoreClient([f"unix://{socket}"], Sockets(), SystemRandom())
+                store = StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
                 stack.push_async_callback(store.close)
             else:
                 return
@@ -112,7 +114,9 @@ class Search:
                     except FutureRevisionError:
                         break
                     else:
-                        self._take(version, next(iter(found.kvs), None), [self._encryption])
+                        self._decrypt_if_matching(
+                            version, next(iter(found.kvs), None), [self._encryption]
+                        )
                         break
 
     def _search_file(self, file: Path) -> None:
@@ -125,24 +129,26 @@ class Search:
         except OSError as error:
             raise ConfigError(f"cannot read {file}: {error.strerror}") from error
         if is_snapshot:
-            _, state = load(*locate(file))
+            _, state = load_snapshot(*open_parent_directory(file))
         else:
             with open_archive(file) as archive:
-                encryptions.append(saved_config(archive).encryption)
-                header, state = load(archive.store, SNAPSHOT)
-                if LOG in archive.store.names():
+                encryptions.append(encryption_config_in_backup(archive).encryption)
+                header, state = load_snapshot(archive.store, SNAPSHOT)
+                if LOG in archive.store.file_names():
                     stopped.replay(state, header.cluster, archive.store, LOG)
         for version, key in list(self._keys.items()):
-            self._take(version, state.peek(key, int(version[1])), encryptions)
+            self._decrypt_if_matching(
+                version, state.peek_version(key, int(version[1])), encryptions
+            )
 
-    async def _search_location(self, api: RestApi, directory: Path, time: float) -> None:
+    async def _search_backup_location(self, api: RestApi, directory: Path, time: float) -> None:
         settings = None
         with suppress(ForbiddenError):
-            settings = await get(api, Ref(k.SECRET, backup.MASTERS_SECRET, backup.NAMESPACE))
+            settings = await get_object(api, Ref(k.SECRET, backup.MASTERS_SECRET, backup.NAMESPACE))
         if settings is None:
             return
         restic = Restic({name: base64.b64decode(v) for name, v in settings.get("data", {}).items()})
-        archives = sorted(await restic.snapshots(), key=lambda each: each.at)
+        archives = sorted(await restic.list_snapshots(), key=lambda each: each.at)
         before = [each for each in archives if each.at <= time]
         for archive in (*before[-1:], *archives[len(before) :][:1]):
             if not self._keys or not archive.paths:
@@ -153,8 +159,8 @@ class Search:
                 file.flush()
                 self._search_file(Path(f"/proc/self/fd/{file.fileno()}"))
 
-    def _take(
-        self, version: Version, kv: KeyValue | None, encryptions: Sequence[Encryption]
+    def _decrypt_if_matching(
+        self, version: Version, kv: KeyValue | None, encryptions: Sequence[EncryptionPolicy]
     ) -> None:
         if kv is None or kv.mod_revision != int(version[1]):
             return
@@ -167,7 +173,7 @@ class Search:
                 return
 
 
-def _saved_files(directory: Path) -> Iterator[Path]:
+def _snapshot_and_backup_files(directory: Path) -> Iterator[Path]:
     """Yield a master's snapshots, and then its backups; of each, the newest first."""
     snapshots = last_settings(directory).snapshots.snapshot_dir or directory / "snapshots"
     backups = {directory / BEFORE_UPGRADE}

@@ -7,7 +7,7 @@ from typing import Literal
 from wherry.api import Json
 from wherry.api.history import Change
 from wherry.control.explanation import Ref
-from wherry.undo.claims import Backup, Lost, Retained
+from wherry.undo.claims import BackupSource, LostData, RetainedVolume
 from wherry.undo.consent import Consent, Risk
 
 Objects = dict[Ref, Json]
@@ -15,7 +15,7 @@ Objects = dict[Ref, Json]
 
 
 @dataclass(slots=True, kw_only=True)
-class Situation:
+class UndoState:
     """The past and the present of the objects that an undo concerns.
 
     Attributes:
@@ -65,7 +65,7 @@ class Situation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class UndoStep:
     """The writes for one object.
 
     Attributes:
@@ -87,15 +87,15 @@ class Step:
     actual: Json | None = field(default=None, repr=False)
     owners: tuple[tuple[Json, Ref], ...] | None = None
     managers: list[Json] | None = None
-    data: Retained | Backup | Lost | None = None
+    data: RetainedVolume | BackupSource | LostData | None = None
     needs: tuple[Ref, ...] = ()
     risk: Risk | None = None
-    fallback: "Step | None" = None
+    fallback: "UndoStep | None" = None
     notes: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
-class Plan:
+class UndoPlan:
     """The steps of an undo in their order, and what it leaves alone.
 
     Attributes:
@@ -105,22 +105,24 @@ class Plan:
         risk: Why the whole plan needs a consent.
     """
 
-    situation: Situation
-    steps: list[Step] = field(default_factory=list)
+    situation: UndoState
+    steps: list[UndoStep] = field(default_factory=list)
     missing: dict[Ref, str] = field(default_factory=dict)
     skipped: dict[Ref, str] = field(default_factory=dict)
     newer: list[Ref] = field(default_factory=list)
     risk: Risk | None = None
 
     @property
-    def consents(self) -> list[Consent]:
+    def required_consents(self) -> list[Consent]:
         """The consents that the whole plan would take."""
         risks = (self.risk, *(step.risk for step in self.steps))
         return [each for each in Consent if any(r and r.consent == each for r in risks)]
 
-    def allowed(self, given: Collection[Consent]) -> tuple[list[Step], dict[Ref, str]]:
+    def filter_by_consents(
+        self, given: Collection[Consent]
+    ) -> tuple[list[UndoStep], dict[Ref, str]]:
         """Return the steps to perform with these consents, and why each other one is left out."""
-        steps, withheld = list[Step](), dict[Ref, str]()
+        steps, withheld = list[UndoStep](), dict[Ref, str]()
         for step in self.steps:
             risk = next((r for r in (self.risk, step.risk) if r and r.consent not in given), None)
             if risk:

@@ -17,15 +17,15 @@ from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, BackupTask
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.undo.claims import Backup
-from wherry.undo.read import get
+from wherry.undo.claims import BackupSource
+from wherry.undo.read import get_object
 
 _POLL_S: Final = 0.3
 _SILENT_POLLS: Final = 400
 """After so many looks at a task that nobody has begun, the add-on is taken to be down."""
 
 
-class Restore:
+class ClaimRestore:
     """Restores the claim `ref`; `post` creates a BackupTask in its namespace, and returns it."""
 
     def __init__(
@@ -37,22 +37,22 @@ class Restore:
     ) -> None:
         self._api, self._ref, self._post, self._say = api, ref, post, say
 
-    async def run(self, name: str, source: Backup) -> None:
+    async def run(self, name: str, source: BackupSource) -> None:
         """Run the BackupTask `name`, unless it has succeeded; raise `ConfigError` if it fails."""
         api, ref = self._api, self._ref
-        if earlier := await get(api, Ref(BACKUP_TASK, name, ref.namespace)):
-            task = await self._wait(earlier)
-            if task.status.phase == "Succeeded" and await get(api, ref):
+        if earlier := await get_object(api, Ref(BACKUP_TASK, name, ref.namespace)):
+            task = await self._wait_for_task(earlier)
+            if task.status.phase == "Succeeded" and await get_object(api, ref):
                 return
             await self._delete(name)
-        elif await get(api, ref):
+        elif await get_object(api, ref):
             raise ConfigError(
                 "somebody has created it since the plan was made, and that one is kept"
             )
         snapshot = await self._newest_snapshot(source.uid)
         # Pods may be tied to the former node. If that is gone, the task fails before it writes.
         task = await self._restore(name, snapshot, source.node)
-        if task.status.phase == "Failed" and source.node and not await get(api, ref):
+        if task.status.phase == "Failed" and source.node and not await get_object(api, ref):
             await self._delete(name)
             task = await self._restore(name, snapshot, "")
         if task.status.phase == "Failed":
@@ -60,11 +60,11 @@ class Restore:
 
     async def _restore(self, name: str, snapshot: str, node: str) -> BackupTask:
         body = backup.task_body("Restore", self._ref.name, snapshot=snapshot, node=node)
-        return await self._wait(await self._post(body | {"metadata": {"name": name}}))
+        return await self._wait_for_task(await self._post(body | {"metadata": {"name": name}}))
 
     async def _newest_snapshot(self, uid: str) -> str:
         ref = self._ref
-        task = await self._wait(await self._post(backup.task_body("List", ref.name)))
+        task = await self._wait_for_task(await self._post(backup.task_body("List", ref.name)))
         if task.status.phase == "Failed":
             raise ConfigError(task.status.message)
         own = [s for s in task.status.snapshots if s.uid == uid and s.complete and not s.dump]
@@ -78,7 +78,7 @@ class Restore:
         with suppress(NotFoundError):
             await self._api.delete(BACKUP_TASK, name, self._ref.namespace)
 
-    async def _wait(self, created: Json) -> BackupTask:
+    async def _wait_for_task(self, created: Json) -> BackupTask:
         task, said, silent = msgspec.convert(created, BackupTask), "", 0
         while not task.ended:
             await asyncio.sleep(_POLL_S)

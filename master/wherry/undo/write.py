@@ -36,19 +36,19 @@ from wherry.api.volumes import backup
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.undo import claims, moment
-from wherry.undo.consent import BINDINGS, is_protection
+from wherry.undo.consent import BINDINGS, restricts_namespace
 from wherry.undo.manifest import (
     UNDONE,
     UNDONE_BACKUP,
-    changeable,
+    creation_manifest,
     is_terminating,
-    manifest,
+    mutable_fields,
     patch_between,
 )
-from wherry.undo.plan import lost_cluster_ip, stage_of
-from wherry.undo.read import for_each, get, path_of
-from wherry.undo.situation import Plan, Step
-from wherry.undo.volumes import Restore
+from wherry.undo.plan import lost_cluster_ip, write_stage
+from wherry.undo.read import get_object, rest_path, run_concurrently
+from wherry.undo.situation import UndoPlan, UndoStep
+from wherry.undo.volumes import ClaimRestore
 
 _PATIENCE_S: Final = 45.0
 """Passing refusals are tried again until nothing has succeeded for this long."""
@@ -67,7 +67,7 @@ _MADE_WITH_NAMESPACE: Final = (
 _MEANWHILE: Final = "somebody has changed it since the plan was made, and that change is kept"
 
 
-class Writer:
+class PlanWriter:
     """Checks and performs one plan; `say` prints a line of progress.
 
     Attributes:
@@ -75,7 +75,7 @@ class Writer:
         failed: Those that were not, each with the reason.
     """
 
-    def __init__(self, api: RestApi, plan: Plan, say: Callable[[str], None]) -> None:
+    def __init__(self, api: RestApi, plan: UndoPlan, say: Callable[[str], None]) -> None:
         self._api, self._plan, self._say = api, plan, say
         self._manager = moment.MANAGER if plan.situation.cause else moment.MANAGER_WITH_TIME
         self._failing_since: float | None = None
@@ -83,17 +83,17 @@ class Writer:
         self.done: dict[Ref, Json] = {}
         self.failed: dict[Ref, str] = {}
 
-    async def check(self) -> None:
+    async def dry_run_plan(self) -> None:
         """Try the plan's updates and its target as a dry run, and correct the plan in place.
 
         Other creations cannot be tried: their namespace, kind or ServiceAccount is not there yet.
         """
         plan = self._plan
-        checked: dict[Ref, Step | None] = {}
+        checked: dict[Ref, UndoStep | None] = {}
 
-        async def check_step(step: Step) -> None:
+        async def check_step(step: UndoStep) -> None:
             try:
-                checked[step.ref] = await self._try(step)
+                checked[step.ref] = await self._dry_run_step(step)
             except StatusError as error:
                 checked[step.ref] = None
                 plan.missing[step.ref] = str(error)
@@ -101,7 +101,7 @@ class Writer:
         self._is_dry = True
         try:
             tried = (s for s in plan.steps if s.actual or s.ref == plan.situation.target)
-            await for_each(tried, check_step)
+            await run_concurrently(tried, check_step)
         finally:
             self._is_dry = False
         reason = plan.missing.get(plan.situation.target)
@@ -109,17 +109,17 @@ class Writer:
             raise ConfigError(f"{plan.situation.target} cannot be restored: {reason}")
         plan.steps = [kept for step in plan.steps if (kept := checked.get(step.ref, step))]
 
-    async def _try(self, step: Step) -> Step | None:
+    async def _dry_run_step(self, step: UndoStep) -> UndoStep | None:
         kind = step.ref.kind
         if step.actual is None:
-            await self._post(step.ref, manifest(kind, step.desired))
+            await self._post(step.ref, creation_manifest(kind, step.desired))
             return step
         if address := lost_cluster_ip(step):
-            if await self._is_free(address):
+            if await self._is_cluster_ip_free(address):
                 note = (
                     f"it gets its cluster IP {address} back, for {step.actual['spec']['clusterIP']}"
                 )
-                return await self._try_replacing(
+                return await self._dry_run_replacement(
                     replace(step, notes=(note, *step.notes)), step.actual
                 )
             self._plan.missing[step.ref] = (
@@ -130,42 +130,44 @@ class Writer:
         except InvalidError:
             if kind not in _REPLACEABLE:
                 raise
-            return await self._try_replacing(step, step.actual)
-        before = changeable(kind, step.actual)
-        has_no_effect = changeable(kind, result) == before != changeable(kind, step.desired)
+            return await self._dry_run_replacement(step, step.actual)
+        before = mutable_fields(kind, step.actual)
+        has_no_effect = mutable_fields(kind, result) == before != mutable_fields(kind, step.desired)
         return None if has_no_effect and not step.data else step
 
-    async def _try_replacing(self, step: Step, actual: Json) -> Step:
+    async def _dry_run_replacement(self, step: UndoStep, actual: Json) -> UndoStep:
         with suppress(AlreadyExistsError):  # which the server checks last
-            await self._post(step.ref, _without_addresses(manifest(step.ref.kind, step.desired)))
+            await self._post(
+                step.ref, _without_addresses(creation_manifest(step.ref.kind, step.desired))
+            )
         await self._delete(step.ref, actual)
         return replace(step, verb="replace")
 
-    async def _is_free(self, address: str) -> bool:
+    async def _is_cluster_ip_free(self, address: str) -> bool:
         """Tell whether a cluster IP is known to be free; a Service is not deleted on a guess."""
         with suppress(ForbiddenError):
             specs = (orjson.loads(raw)["spec"] for raw in (await self._api.list(k.SERVICE)).items)
             return not any(address in each.get("clusterIPs", ()) for each in specs)
         return False
 
-    async def perform(self, steps: Sequence[Step]) -> None:
+    async def perform(self, steps: Sequence[UndoStep]) -> None:
         """Perform `steps`. One that is refused does not stop the others, unless it protects them.
 
         Raises:
             UnavailableError: the API server does not answer.
         """
-        for _, group in groupby(steps, key=lambda step: stage_of(step.ref)):
+        for _, group in groupby(steps, key=lambda step: write_stage(step.ref)):
             stage = list(group)
-            async with self._former_backups(stage):
-                await for_each(stage, self._perform_step)
-            guards = (r for r in self.failed if r.kind == k.NAMESPACE or is_protection(r))
+            async with self._inheriting_backups(stage):
+                await run_concurrently(stage, self._perform_step)
+            guards = (r for r in self.failed if r.kind == k.NAMESPACE or restricts_namespace(r))
             if guard := next(guards, None):
                 rest = (s.ref for s in steps if s.ref not in self.done and s.ref not in self.failed)
                 self.failed |= dict.fromkeys(list(rest), f"{guard} must be restored first")
                 break
-        await for_each((s for s in steps if s.ref in self.done), self._set_ownership)
+        await run_concurrently((s for s in steps if s.ref in self.done), self._set_ownership)
 
-    async def _perform_step(self, step: Step) -> None:
+    async def _perform_step(self, step: UndoStep) -> None:
         if claim := next((each for each in step.needs if each not in self.done), None):
             self.failed[step.ref] = f"it would start with an empty {claim}"
             return
@@ -174,8 +176,8 @@ class Writer:
         except (StatusError, ConfigError) as error:
             self.failed[step.ref] = str(error)
 
-    async def _write(self, step: Step) -> Json:
-        if isinstance(step.data, claims.Backup):
+    async def _write(self, step: UndoStep) -> Json:
+        if isinstance(step.data, claims.BackupSource):
             return await self._restore_claim(step, step.data)
         if step.actual and step.verb == "update":
             return await self._update(step, step.actual)
@@ -183,58 +185,60 @@ class Writer:
             await self._delete(step.ref, step.actual)
         return await self._create(step)
 
-    async def _create(self, step: Step) -> Json:
-        ref, body = step.ref, manifest(step.ref.kind, step.desired)
+    async def _create(self, step: UndoStep) -> Json:
+        ref, body = step.ref, creation_manifest(step.ref.kind, step.desired)
         if ref.kind == k.PERSISTENT_VOLUME_CLAIM:
             body["metadata"].setdefault("annotations", {})[UNDONE] = step.desired["metadata"]["uid"]
-            if isinstance(step.data, claims.Retained):
+            if isinstance(step.data, claims.RetainedVolume):
                 body["spec"]["volumeName"] = await self._reserve_volume(ref, step.data.volume)
             elif step.data is None and (volume := step.desired["spec"].get("volumeName")):
                 body["spec"]["volumeName"] = volume  # it was waiting for that one
         try:
             created = await self._post(ref, body)
         except AlreadyExistsError:
-            actual = await get(self._api, ref)
+            actual = await get_object(self._api, ref)
             if actual and (ref.kind, ref.name) in _MADE_WITH_NAMESPACE:
                 return await self._update(step, actual)
-            if actual and changeable(ref.kind, actual) == changeable(ref.kind, step.desired):
+            if actual and mutable_fields(ref.kind, actual) == mutable_fields(
+                ref.kind, step.desired
+            ):
                 return actual  # an earlier try has succeeded without an answer
             raise ConfigError(_MEANWHILE) from None
         if ref.kind == k.SERVICE:
             await self._restore_pool_address(step)
         return created
 
-    async def _update(self, step: Step, actual: Json) -> Json:
+    async def _update(self, step: UndoStep, actual: Json) -> Json:
         ref = step.ref
-        seen, desired = changeable(ref.kind, actual), changeable(ref.kind, step.desired)
+        seen, desired = mutable_fields(ref.kind, actual), mutable_fields(ref.kind, step.desired)
         uid = actual["metadata"]["uid"]
-        while patch := patch_between(changeable(ref.kind, actual), desired):
+        while patch := patch_between(mutable_fields(ref.kind, actual), desired):
             pin = {"resourceVersion": actual["metadata"]["resourceVersion"]}
             patch["metadata"] = patch.get("metadata", {}) | pin
             with suppress(ConflictError):
-                return await self._send_with_free_addresses("PATCH", path_of(ref), ref, patch)
-            now = await get(self._api, ref)
+                return await self._send_with_free_addresses("PATCH", rest_path(ref), ref, patch)
+            now = await get_object(self._api, ref)
             if not now or now["metadata"]["uid"] != uid or now["metadata"].items() >= pin.items():
                 raise ConflictError(_MEANWHILE)
-            if changeable(ref.kind, actual := now) not in (seen, desired):
+            if mutable_fields(ref.kind, actual := now) not in (seen, desired):
                 raise ConflictError(_MEANWHILE)
         return actual
 
     async def _delete(self, ref: Ref, actual: Json) -> None:
-        now = await get(self._api, ref)
-        if now is None or changeable(ref.kind, now) != changeable(ref.kind, actual):
+        now = await get_object(self._api, ref)
+        if now is None or mutable_fields(ref.kind, now) != mutable_fields(ref.kind, actual):
             raise ConflictError(_MEANWHILE)
         if now["metadata"].get("finalizers") or is_terminating(now):
             raise ConflictError("a field is immutable, and finalizers would delay its replacement")
         pins = {name: now["metadata"][name] for name in ("uid", "resourceVersion")}
         options = {"preconditions": pins, "dryRun": ["All"] if self._is_dry else []}
-        await self._send("DELETE", path_of(ref), options)
+        await self._send("DELETE", rest_path(ref), options)
 
     async def _reserve_volume(self, claim: Ref, volume: Json) -> str:
         """Reserve a retained volume for the next claim of this name, and return its name."""
         meta = volume["metadata"]
         ref = Ref(k.PERSISTENT_VOLUME, meta["name"])
-        now = await get(self._api, ref)
+        now = await get_object(self._api, ref)
         if now is None or now["spec"].get("claimRef") != volume["spec"].get("claimRef"):
             raise ConflictError(f"somebody has changed {ref} since the plan was made")
         holder = {"namespace": claim.namespace, "name": claim.name}
@@ -242,17 +246,21 @@ class Writer:
             "metadata": {"resourceVersion": now["metadata"]["resourceVersion"]},
             "spec": {"claimRef": holder | {"uid": None, "resourceVersion": None}},
         }
-        await self._send("PATCH", path_of(ref), patch)
+        await self._send("PATCH", rest_path(ref), patch)
         return ref.name
 
-    async def _restore_claim(self, step: Step, source: claims.Backup) -> Json:
+    async def _restore_claim(self, step: UndoStep, source: claims.BackupSource) -> Json:
         ref = step.ref
         post = partial(self._send, "POST", backup.BACKUP_TASK.path(ref.namespace))
-        await Restore(self._api, ref, post, self._say).run(claims.task_name(step.desired), source)
+        await ClaimRestore(self._api, ref, post, self._say).run(
+            claims.restore_task_name(step.desired), source
+        )
         # The add-on has created the claim as it was at the backup.
-        if (made := await get(self._api, ref)) is None:
+        if (made := await get_object(self._api, ref)) is None:
             raise ConfigError(_MEANWHILE)
-        patch = patch_between(changeable(ref.kind, made), changeable(ref.kind, step.desired))
+        patch = patch_between(
+            mutable_fields(ref.kind, made), mutable_fields(ref.kind, step.desired)
+        )
         patch.pop("spec", None)
         patch.setdefault("metadata", {}).setdefault("annotations", {}).update(
             {
@@ -260,14 +268,16 @@ class Writer:
                 UNDONE_BACKUP: f"{source.uid} {format_time(source.time)}",
             }
         )
-        return await self._send("PATCH", path_of(ref), patch)
+        return await self._send("PATCH", rest_path(ref), patch)
 
     @asynccontextmanager
-    async def _former_backups(self, stage: Sequence[Step]) -> AsyncIterator[None]:
+    async def _inheriting_backups(self, stage: Sequence[UndoStep]) -> AsyncIterator[None]:
         """Let a namespace that came back read its predecessors' backups, during the block."""
         target = self._plan.situation.target
-        backups = [(s, s.data) for s in stage if isinstance(s.data, claims.Backup)]
-        actual = await get(self._api, target) if backups and target.kind == k.NAMESPACE else None
+        backups = [(s, s.data) for s in stage if isinstance(s.data, claims.BackupSource)]
+        actual = (
+            await get_object(self._api, target) if backups and target.kind == k.NAMESPACE else None
+        )
         then = self._plan.situation.desired[target]
         are_own = all(source.uid == step.desired["metadata"]["uid"] for step, source in backups)
         if actual is None or (are_own and actual["metadata"]["uid"] == then["metadata"]["uid"]):
@@ -277,13 +287,13 @@ class Writer:
 
         async def annotate(value: str | None) -> None:
             patch = {"metadata": {"annotations": {backup.INHERIT: value}}}
-            await self._send("PATCH", path_of(target), patch, manager=moment.MANAGER)
+            await self._send("PATCH", rest_path(target), patch, manager=moment.MANAGER)
 
         await annotate("true")
         yield  # after an interruption the tasks go on, and the next run removes the annotation
         await annotate(notes.get(backup.INHERIT))
 
-    async def _restore_pool_address(self, step: Step) -> None:
+    async def _restore_pool_address(self, step: UndoStep) -> None:
         """Give a LoadBalancer Service its former address; the controller keeps what a status has."""
         status = step.desired.get("status", {})
         own = [c for c in status.get("conditions", ()) if c["type"] == load_balancer.CONDITION]
@@ -299,11 +309,11 @@ class Writer:
                     self._say(f"{step.ref} may get another address: {min(former)} is in use")
                     return
             patch = {"status": {"loadBalancer": status["loadBalancer"], "conditions": own}}
-            await self._send("PATCH", f"{path_of(step.ref)}/status", patch)
+            await self._send("PATCH", f"{rest_path(step.ref)}/status", patch)
         except ForbiddenError:
             self._say(f"{step.ref} may get another address: you may not ask for {min(former)}")
 
-    async def _set_ownership(self, step: Step) -> None:
+    async def _set_ownership(self, step: UndoStep) -> None:
         """Set ownerReferences, now that the owners have their new uids, and `managedFields`."""
         meta: Json = {"managedFields": step.managers} if step.managers else {}
         try:
@@ -314,14 +324,16 @@ class Writer:
                 meta["ownerReferences"] = [
                     reference | {"uid": owner["metadata"]["uid"]}
                     for reference, ref in owners
-                    if (owner := self.done.get(ref) or await get(self._api, ref))
+                    if (owner := self.done.get(ref) or await get_object(self._api, ref))
                 ]
             if not meta:
                 return
             uid = {"uid": self.done[step.ref]["metadata"]["uid"]}
             # A patch that changes a field would be entered in the `managedFields` that it sets.
             for name in sorted(meta, reverse=True):
-                await self._send("PATCH", path_of(step.ref), {"metadata": uid | {name: meta[name]}})
+                await self._send(
+                    "PATCH", rest_path(step.ref), {"metadata": uid | {name: meta[name]}}
+                )
         except StatusError as error:
             self.failed[step.ref] = f"it is restored, but without its owners: {error}"
 
@@ -335,7 +347,7 @@ class Writer:
             try:
                 return await self._send(method, path, body, may_be_new=ref.kind not in k.KINDS)
             except StatusError as error:
-                if ref.kind != k.SERVICE or not (field := _drop_taken(body, error)):
+                if ref.kind != k.SERVICE or not (field := _drop_refused_address(body, error)):
                     raise
                 if not self._is_dry:
                     self._say(f"{ref} gets another {field}: its own is taken")
@@ -355,7 +367,7 @@ class Writer:
             try:
                 raw = await self._api.request(method, path, orjson.dumps(body), headers=headers)
             except (StatusError, UnavailableError) as error:
-                if self._is_dry or not _is_passing(
+                if self._is_dry or not _is_transient(
                     error, may_be_new=may_be_new and method == "POST"
                 ):
                     raise
@@ -370,7 +382,7 @@ class Writer:
                 return answer
 
 
-def _is_passing(error: WherryError, *, may_be_new: bool) -> bool:
+def _is_transient(error: WherryError, *, may_be_new: bool) -> bool:
     if not isinstance(error, StatusError):
         return True
     if isinstance(error, NotFoundError):
@@ -394,7 +406,7 @@ def _without_addresses(obj: Json) -> Json:
     return obj
 
 
-def _drop_taken(service: Json, error: StatusError) -> str:
+def _drop_refused_address(service: Json, error: StatusError) -> str:
     """Remove in place the address or port that `error` refuses, and return its field; else ""."""
     spec = service.get("spec", {})
     if "failed to allocate IP" in error.message and spec.pop("clusterIPs", None):

@@ -17,13 +17,13 @@ from wherry.agent.images.node_registries import RegistryFlags
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.node.shutdown.graceful import ShutdownFlags
-from wherry.agent.plugins.sidecar import Masters
+from wherry.agent.plugins.sidecar import PilotEndpoints
 from wherry.agent.pod.isolation.sysctls import parse_allowed
 from wherry.agent.real_node import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.cri.client import CriRuntime
-from wherry.agent.runtime.cri.netns import ForgottenNamespaces
-from wherry.agent.runtime.cri.shims import ForgottenShims
+from wherry.agent.runtime.cri.netns import LeakedNetnsCleaner
+from wherry.agent.runtime.cri.shims import LeakedShimCleaner
 from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.agent.runtime.hollow.rules_file import RulesFile
 from wherry.agent.storage.mounts import LinuxMounter
@@ -34,14 +34,14 @@ from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag
 from wherry.process.neighbours import NeighbourFlags
-from wherry.process.reload import CertificateReload
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.reload import TlsContextReloader
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.side_task import keep_running
 from wherry.system.memory import collect_regularly
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class AgentFlags:
     """The flags of `wherry agent`."""
 
     client: ClientFlags
@@ -116,17 +116,19 @@ class Flags:
 
 
 @process_command("agent", health_port=10248)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: AgentFlags) -> None:
     """Run the pods that are bound to this node."""
-    labels = dict(_pair("--node-label", text) for text in _split_commas(flags.node_label))
+    labels = dict(
+        _parse_key_value("--node-label", text) for text in _split_commas(flags.node_label)
+    )
     labels |= {f"node-role.kubernetes.io/{role}": "" for role in flags.node_role}
 
-    flags.hollow.arguments(has_hollow_nodes=flags.runtime == "hollow")
+    flags.hollow.agent_arguments(has_hollow_nodes=flags.runtime == "hollow")
     sysctls = parse_allowed(flags.allowed_unsafe_sysctls)
-    taints = tuple(_taint(text) for text in _split_commas(flags.taint))
-    ip, *additional_ips = _addresses(flags.node_ip)
+    taints = tuple(_parse_taint(text) for text in _split_commas(flags.taint))
+    ip, *additional_ips = _parse_addresses(flags.node_ip)
 
-    def identity(name: str) -> NodeIdentity:
+    def node_identity(name: str) -> NodeIdentity:
         return NodeIdentity(
             name,
             ip,
@@ -137,7 +139,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             additional_ips=tuple(additional_ips),
         )
 
-    client, resources = flags.client, flags.resources.settings()
+    client, resources = flags.client, flags.resources.parse_settings()
     files = TlsFiles(
         flags.tls_cert_file or client.cert_file,
         flags.tls_key_file or client.key_file,
@@ -146,10 +148,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     serves = flags.port or flags.runtime == "cri"
     context = server_context(files, require_client=False) if serves else None
 
-    async def hollow(runtime: Runtime) -> None:
+    async def run_hollow_nodes(runtime: ProcessRuntime) -> None:
         fleet = HollowFleet(
             FleetConfig(
-                nodes=tuple(map(identity, _names(flags.node_name, flags.name_prefix, flags.nodes))),
+                nodes=tuple(
+                    map(
+                        node_identity,
+                        _hollow_node_names(flags.node_name, flags.name_prefix, flags.nodes),
+                    )
+                ),
                 quiet=flags.quiet,
                 allowed_unsafe_sysctls=sysctls,
                 host=flags.address or ip,
@@ -161,20 +168,20 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             runtime.clock,
             runtime.rng,
         )
-        runtime.health.add_problem("node", fleet.problem)
+        runtime.health.add_problem("node", fleet.health_problem)
         async with asyncio.TaskGroup() as tasks:
             if flags.hollow.hollow_rules is not None:
                 file = RulesFile(flags.hollow.rules, fleet.rules, fleet.set_rules)
                 runtime.health.add_problem("hollow-rules", file.problem)
                 tasks.create_task(file.run())
-            await _reloading(fleet.run, context, files)
+            await _run_with_tls_reload(fleet.run, context, files)
 
-    async def real(runtime: Runtime) -> None:
+    async def run_real_node(runtime: ProcessRuntime) -> None:
         if not flags.node_name:
             raise ConfigError("--node-name is needed")
-        _make_root(flags.root_dir)
+        _make_root_dir(flags.root_dir)
         config = NodeConfig(
-            identity=identity(flags.node_name),
+            identity=node_identity(flags.node_name),
             root=flags.root_dir,
             log_root=flags.log_dir.absolute(),
             resources=resources,
@@ -189,7 +196,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             proxy_state_dir=flags.proxy_state_dir,
             storage=flags.storage,
             registries=flags.registries,
-            masters=Masters(client.apiserver, (client.ca_file, client.key_file, client.cert_file)),
+            masters=PilotEndpoints(
+                client.apiserver, (client.ca_file, client.key_file, client.cert_file)
+            ),
             shutdown=flags.shutdown,
             allowed_unsafe_sysctls=sysctls,
             pod_manifest_path=flags.pod_manifest_path,
@@ -198,29 +207,29 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         driver = CgroupDriver(flags.cgroup_driver) if flags.cgroup_driver else None
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:
             agent = NodeAgent(config, client.connect(runtime.rng), cri, runtime.clock, runtime.rng)
-            agent.report_to(runtime.health)
+            agent.register_health_checks(runtime.health)
             async with asyncio.TaskGroup() as tasks:
-                sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
+                sweep = partial(LeakedShimCleaner(flags.runtime_endpoint).run, cri)
                 shims = tasks.create_task(keep_running(sweep))
                 netns = tasks.create_task(
-                    keep_running(ForgottenNamespaces(cri, LinuxMounter().unmount).run)
+                    keep_running(LeakedNetnsCleaner(cri, LinuxMounter().unmount).run)
                 )
-                await _reloading(agent.run, context, files)
+                await _run_with_tls_reload(agent.run, context, files)
                 shims.cancel()
                 netns.cancel()
 
     gc.collect()
     gc.freeze()  # garbage collections skip the imported modules
-    run(real if flags.runtime == "cri" else hollow, process)
+    run(run_real_node if flags.runtime == "cri" else run_hollow_nodes, process)
 
 
-async def _reloading(
+async def _run_with_tls_reload(
     run: Callable[[], Awaitable[None]], context: ssl.SSLContext | None, files: TlsFiles
 ) -> None:
     """Run the agent by calling `run`, and reload the TLS `context` when its `files` change."""
     collect_regularly()
     async with asyncio.TaskGroup() as tasks:
-        reload = None if context is None else CertificateReload(context, files)
+        reload = None if context is None else TlsContextReloader(context, files)
         reloading = None if reload is None else tasks.create_task(reload.run())
         try:
             await run()
@@ -229,7 +238,7 @@ async def _reloading(
                 reloading.cancel()
 
 
-def _names(node_name: str, prefix: str, count: int) -> list[str]:
+def _hollow_node_names(node_name: str, prefix: str, count: int) -> list[str]:
     """Return the names of hollow nodes: numbered after a prefix, or the name of a single node."""
     if prefix:
         return [f"{prefix}{number}" for number in range(count)]
@@ -242,14 +251,14 @@ def _split_commas(values: tuple[str, ...]) -> list[str]:
     return [item for value in values for item in value.split(",")]
 
 
-def _pair(flag: str, text: str) -> tuple[str, str]:
+def _parse_key_value(flag: str, text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not equals or not key:
         raise click.BadParameter(f"{flag}: expected KEY=VALUE, got {text!r}")
     return key, value
 
 
-def _taint(text: str) -> dict[str, str]:
+def _parse_taint(text: str) -> dict[str, str]:
     head, colon, effect = text.rpartition(":")
     key, _, value = head.partition("=")
     if not colon or not key or effect not in ("NoSchedule", "PreferNoSchedule", "NoExecute"):
@@ -257,7 +266,7 @@ def _taint(text: str) -> dict[str, str]:
     return {"key": key, "effect": effect, **({"value": value} if value else {})}
 
 
-def _addresses(text: str) -> list[str]:
+def _parse_addresses(text: str) -> list[str]:
     try:
         found = [ipaddress.ip_address(part.strip()) for part in text.split(",")]
     except ValueError as error:
@@ -267,7 +276,7 @@ def _addresses(text: str) -> list[str]:
     return list(map(str, found))
 
 
-def _make_root(path: Path) -> None:
+def _make_root_dir(path: Path) -> None:
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:

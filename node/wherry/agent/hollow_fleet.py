@@ -16,22 +16,22 @@ from functools import partial
 from random import Random
 from typing import Any, Protocol
 
-from wherry.agent.node.agent import Agent, AgentConfig, AgentParts
-from wherry.agent.node.heartbeat import Heartbeats
+from wherry.agent.node.agent import Agent, AgentConfig, AgentDependencies
+from wherry.agent.node.heartbeat import HeartbeatScheduler
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.plugins.events import Event
 from wherry.agent.pod.checkpoint import NoCheckpoint
-from wherry.agent.pod.configure import PodSettings
-from wherry.agent.pod.hollow import RuledPodHost
+from wherry.agent.pod.configure import NodePodSettings
+from wherry.agent.pod.hollow import RuleBasedPodHost
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import HollowProbeRunner
-from wherry.agent.resources.allocatable import machine_offer
+from wherry.agent.resources.allocatable import machine_capacity
 from wherry.agent.resources.machine import HollowMachine
 from wherry.agent.runtime.hollow.load import SharedLoad
-from wherry.agent.runtime.hollow.rules import Rule
+from wherry.agent.runtime.hollow.rules import HollowRule
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
-from wherry.agent.server.routes import listen
+from wherry.agent.server.routes import create_server
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.drivers.local_path import Reclaimer
 from wherry.api.clock import Clock
@@ -57,7 +57,7 @@ class FleetConfig:
     port: int = 10250
     tls: ssl.SSLContext | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
-    rules: tuple[Rule, ...] = ()
+    rules: tuple[HollowRule, ...] = ()
 
 
 class HollowFleet:
@@ -98,8 +98,8 @@ class HollowFleet:
         self._tasks = asyncio.TaskGroup()
         self._running: dict[str, asyncio.Task[None]] = {}
         machine = HollowMachine()
-        offer = machine_offer(machine.info(), {"memory": 100 << 20})
-        settings = PodSettings(
+        offer = machine_capacity(machine.info(), {"memory": 100 << 20})
+        settings = NodePodSettings(
             log_root="/var/log/pods",
             node_memory_bytes=machine.info().memory_bytes,
             allocatable=offer.size,
@@ -109,15 +109,18 @@ class HollowFleet:
         load = SharedLoad()
         self.rules = config.rules
         self._references = ReferenceCache(api, NoCheckpoint(), rng, self._references_changed)
-        host = RuledPodHost(api, self._references, lambda: self.rules)
+        host = RuleBasedPodHost(api, self._references, lambda: self.rules)
         for number, identity in enumerate(config.nodes):
             runtime = self.runtimes.setdefault(
                 identity.name,
                 HollowRuntime(
-                    clock, name=identity.name, pod_cidr=_cidr(names[0], number), load=load
+                    clock,
+                    name=identity.name,
+                    pod_cidr=_default_pod_cidr(names[0], number),
+                    load=load,
                 ),
             )
-            parts = AgentParts(
+            parts = AgentDependencies(
                 runtime=runtime,
                 host=host,
                 probes=HollowProbeRunner(clock, lambda: self.rules),
@@ -125,9 +128,11 @@ class HollowFleet:
                 offer=lambda: offer,
                 checkpoint=NoCheckpoint(),
                 statuses=self._statuses,
-                event=_filtered(self._recorder.event) if config.quiet else self._recorder.event,
+                event=_filtering_recorder(self._recorder.event)
+                if config.quiet
+                else self._recorder.event,
             )
-            agent_config = AgentConfig(_addressed(identity, names[0], number), settings)
+            agent_config = AgentConfig(_with_fake_addresses(identity, names[0], number), settings)
             view = _PodsOfNode(self._pods, identity.name)
             new_agent = partial(Agent, agent_config, api, clock, rng, parts, view, self._nodes)
             self._new_agent[identity.name] = new_agent
@@ -136,15 +141,15 @@ class HollowFleet:
         self._pods.add_listener(self._pod_changed)
         self._nodes.add_listener(self._node_changed)
         self._reclaimer = Reclaimer(api, self._nodes, names, None, rng)
-        self._heartbeats = Heartbeats([a.heartbeat for a in self.agents.values()], rng)
+        self._heartbeats = HeartbeatScheduler([a.heartbeat for a in self.agents.values()], rng)
         agents = list(self.agents.values())
         self.server = (
-            listen(agents, api, clock, host=config.host, port=config.port, tls=config.tls)
+            create_server(agents, api, clock, host=config.host, port=config.port, tls=config.tls)
             if config.tls is not None
             else None
         )
 
-    def set_rules(self, rules: Sequence[Rule]) -> None:
+    def set_rules(self, rules: Sequence[HollowRule]) -> None:
         """Replace the rules that say how simulated containers behave.
 
         They apply to containers that start from now on; waiting pods retry at once.
@@ -195,12 +200,14 @@ class HollowFleet:
         if new is not None and new.spec.pod_cidr and new.metadata.name in self.runtimes:
             self.runtimes[new.metadata.name].use_pod_cidr(new.spec.pod_cidr)
 
-    def problem(self) -> str | None:
+    def health_problem(self) -> str | None:
         """Return a health message with cause and remedy if a node's Node object was deleted.
 
         Only the first such node is named. Return None if there is none.
         """
-        return next(filter(None, (a.heartbeat.problem() for a in self.agents.values())), None)
+        return next(
+            filter(None, (a.heartbeat.health_problem() for a in self.agents.values())), None
+        )
 
     async def run(self) -> None:
         """Run all agents, their shared informers and writers, and the server, until cancelled."""
@@ -243,7 +250,7 @@ class _PodsOfNode:
         return self._pods.by_index("node", self._node)
 
 
-def _cidr(first: str, number: int) -> str:
+def _default_pod_cidr(first: str, number: int) -> str:
     """Return a /24 pod range for hollow node `number`, for use until it has a podCIDR.
 
     Fleets in processes of their own count from different places, which the name of their
@@ -253,7 +260,7 @@ def _cidr(first: str, number: int) -> str:
     return f"10.{128 + block}.{number % 256}.0/24"
 
 
-def _addressed(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
+def _with_fake_addresses(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
     """Give a hollow node made-up addresses if its IP is a loopback address.
 
     Endpoints of hostNetwork pods may not be loopback addresses. The new ones are in the benchmark
@@ -271,9 +278,9 @@ def _addressed(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
     return replace(node, ip=ip, additional_ips=tuple(others), agent_ip=node.ip)
 
 
-def _filtered(record: Event) -> Event:
-    def event(ref: dict[str, Any], type_: str, reason: str, message: str) -> None:
+def _filtering_recorder(record: Event) -> Event:
+    def record_filtered(ref: dict[str, Any], type_: str, reason: str, message: str) -> None:
         if type_ == "Warning" or ref.get("kind") == "Node":
             record(ref, type_, reason, message)
 
-    return event
+    return record_filtered

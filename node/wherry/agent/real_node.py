@@ -11,22 +11,22 @@ from typing import Final
 
 from wherry.agent.images.node_registries import NodeRegistries, RegistryFlags
 from wherry.agent.logs.archive import LogArchive
-from wherry.agent.node.agent import Agent, AgentConfig, AgentParts
-from wherry.agent.node.heartbeat import Heartbeats
-from wherry.agent.node.known_services import KnownServices
+from wherry.agent.node.agent import Agent, AgentConfig, AgentDependencies
+from wherry.agent.node.heartbeat import HeartbeatScheduler
+from wherry.agent.node.known_services import ServiceCache
 from wherry.agent.node.objects import NodeIdentity, pressure_problem
-from wherry.agent.node.orphans import Orphans
+from wherry.agent.node.orphans import OrphanCleaner
 from wherry.agent.node.resources import NodeResources, ResourceSettings
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.node.shutdown.logind import Logind
-from wherry.agent.node.static.mirror import MirrorPods, WithoutMirrors
+from wherry.agent.node.static.mirror import MirrorPods, NonMirrorPodSource
 from wherry.agent.node.static.pods import StaticPods
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.plugins.policy_gate import PolicyGate
 from wherry.agent.plugins.rehearsal import RehearsalGate
-from wherry.agent.plugins.sidecar import Masters, Sidecars
+from wherry.agent.plugins.sidecar import PilotEndpoints, SidecarPlugin
 from wherry.agent.pod.checkpoint import DiskCheckpoint
-from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.host import LinuxPodHost
 from wherry.agent.pod.isolation.plugin import has_apparmor
 from wherry.agent.pod.references import ReferenceCache
@@ -36,12 +36,12 @@ from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
 from wherry.agent.resources.cgroups.values import pod_cgroup
 from wherry.agent.resources.dra.claims import ResourceClaims
-from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.resources.dra.drivers import DraDrivers
 from wherry.agent.resources.machine import LinuxMachine, Machine
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
-from wherry.agent.server.routes import listen
+from wherry.agent.server.routes import create_server
 from wherry.agent.server.volume_files import VolumeFiles
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.resources import STORAGE
@@ -61,7 +61,7 @@ from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 from wherry.process.health import Health
 from wherry.process.side_task import keep_running
-from wherry.system.memory import Turnover
+from wherry.system.memory import HeapTrimmer
 
 _STATUS_GATHER_S: Final = 0.0001
 """How long statuses are gathered: one turn of the event loop. That of a starting pod waits
@@ -95,7 +95,7 @@ class NodeConfig:
     pod_manifest_path: Path | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     registries: RegistryFlags = field(default_factory=RegistryFlags)
-    masters: Masters = field(default_factory=Masters)
+    masters: PilotEndpoints = field(default_factory=PilotEndpoints)
     shutdown: ShutdownFlags = field(default_factory=ShutdownFlags)
     resources: ResourceSettings = field(default_factory=ResourceSettings)
     storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
@@ -138,7 +138,7 @@ class NodeAgent:
         )
         identity, machine = config.identity, adapters.machine
         info = machine.info()
-        offer = config.resources.offer(info)
+        offer = config.resources.capacity_and_allocatable(info)
         self._pods = Informer(
             api, POD, Pod, fields=f"spec.nodeName={identity.name}", rng=rng, decode=decode_pod
         )
@@ -172,10 +172,10 @@ class NodeAgent:
         self._certificates = PodCertificates(
             api, identity.name, clock, rng, self._recorder, self._references_changed
         )
-        self._known_services = KnownServices(self._services, checkpoint)
+        self._known_services = ServiceCache(self._services, checkpoint)
         self._clock = clock
         self._began = clock.monotonic()
-        settings = PodSettings(
+        settings = NodePodSettings(
             log_root=str(config.log_root),
             cluster_dns=config.cluster_dns,
             cluster_domain=config.cluster_domain,
@@ -201,7 +201,7 @@ class NodeAgent:
             runtime.cgroup_driver,
             lambda: self.agent.active_pods(),
             config.cgroup_root,
-            config.resources.limits(machine),
+            config.resources.kubepods_limits(machine),
         )
         archive = LogArchive(
             config.root / "log-archive",
@@ -219,28 +219,28 @@ class NodeAgent:
             tokens,
             settings,
             facts,
-            self._alone,
+            self._is_cut_off_from_masters,
             archive,
             self._certificates,
         )
         self._registries = NodeRegistries(
             config.registries, config.root, api, runtime, clock, rng, self._warn
         )
-        parts = AgentParts(
+        parts = AgentDependencies(
             runtime=runtime,
             host=host,
             probes=LinuxProbeRunner(runtime),
             machine=machine,
-            offer=lambda: self.resources.offer(),
+            offer=lambda: self.resources.resource_status(),
             checkpoint=checkpoint,
             statuses=self._statuses,
-            logins=self._registries.logins,
+            logins=self._registries.credentials_for,
             disk_problem=self._disks.problem,
             event=self._recorder.event,
         )
         agent_config = AgentConfig(identity, settings)
         self.agent = Agent(
-            agent_config, api, clock, rng, parts, WithoutMirrors(self._pods), self._nodes
+            agent_config, api, clock, rng, parts, NonMirrorPodSource(self._pods), self._nodes
         )
         mirrors = MirrorPods(api, self._pods, self.agent, self._statuses)
         self._pods.add_listener(mirrors.pod_changed)
@@ -249,22 +249,22 @@ class NodeAgent:
         self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
         if config.rehearsal:
 
-            def notes() -> dict[str, str]:
+            def node_annotations() -> dict[str, str]:
                 return node.metadata.annotations if (node := self._nodes.get(identity.name)) else {}
 
-            self.agent.plugins.insert(0, RehearsalGate(identity.name, notes))
+            self.agent.plugins.insert(0, RehearsalGate(identity.name, node_annotations))
         self.agent.plugins.append(self._shutdown)
         self.agent.plugins.append(self.storage)
-        self._dra = self.storage.plugin_handlers["DRAPlugin"] = Drivers(api, identity.name)
+        self._dra = self.storage.plugin_handlers["DRAPlugin"] = DraDrivers(api, identity.name)
         self.agent.plugins.append(ResourceClaims(config.root, api, self._dra, runtime))
         if config.proxy_state_dir is not None:
             gate = PolicyGate(
-                config.proxy_state_dir, identity.name, self.agent.pods, self.agent.addresses
+                config.proxy_state_dir, identity.name, self.agent.pods, self.agent.pod_ips_in_use
             )
             self.agent.plugins.append(gate)
-        self._sidecars = Sidecars(config.root / "mesh", runtime, config.masters, rng)
+        self._sidecars = SidecarPlugin(config.root / "mesh", runtime, config.masters, rng)
         self.agent.plugins.extend((self._sidecars, self._certificates))
-        self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
+        self._heartbeats = HeartbeatScheduler([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
             config.resources,
             config.root,
@@ -274,13 +274,13 @@ class NodeAgent:
             self._recorder.event,
             clock,
         )
-        self._orphans = Orphans(
+        self._orphans = OrphanCleaner(
             runtime,
             volumes,
-            LogFiles(config.log_root, archive.keep),
+            LogFiles(config.log_root, archive.archive_file),
             cgroups,
             checkpoint,
-            self._alive,
+            self._known_pods_by_uid,
             self._pods.synced,
         )
         self._files = VolumeFiles(
@@ -291,7 +291,7 @@ class NodeAgent:
             config.masters.files,
         )
         self.server = (
-            listen(
+            create_server(
                 [self.agent],
                 api,
                 clock,
@@ -306,23 +306,23 @@ class NodeAgent:
             else None
         )
 
-    def _alone(self) -> bool:
+    def _is_cut_off_from_masters(self) -> bool:
         """Tell whether no master has answered for `ALONE_S` since the agent started."""
         return not self._pods.synced.is_set() and self._clock.monotonic() - self._began > ALONE_S
 
     def _warn(self, reason: str, message: str) -> None:
-        self.agent.node_event("Warning", reason, message)
+        self.agent.record_node_event("Warning", reason, message)
 
     def _reject(self, uid: str, rejection: Rejection) -> None:
-        self.agent.reject(uid, rejection)
+        self.agent.reject_pod(uid, rejection)
 
     def _references_changed(self, uid: str) -> None:
         self.agent.references_changed(uid)
 
-    def _alive(self) -> dict[str, Pod]:
+    def _known_pods_by_uid(self) -> dict[str, Pod]:
         return {p.metadata.uid: p for p in (*self._pods.values(), *self.agent.pods())}
 
-    def unready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return why the agent is not ready; None once its pods are listed and its Node exists.
 
         A later outage of the API servers does not make it unready.
@@ -332,10 +332,10 @@ class NodeAgent:
         known = self.agent.heartbeat.registered.is_set() or self._nodes.items
         return None if known else "the Node is not registered yet"
 
-    def report_to(self, health: Health) -> None:
+    def register_health_checks(self, health: Health) -> None:
         """Register the agent's readiness check and problem reports with `health`."""
-        health.add_check("pods", self.unready)
-        health.add_problem("node", self.agent.heartbeat.problem)
+        health.add_check("pods", self.not_ready_reason)
+        health.add_problem("node", self.agent.heartbeat.health_problem)
         health.add_problem("runtime", self.agent.runtime_problem)
         health.add_problem("disk", self._disks.problem)
         health.add_problem("pressure", lambda: pressure_problem(self.resources.pressures))
@@ -363,17 +363,17 @@ class NodeAgent:
             parts = (self._registries, self._static, self._shutdown, self._orphans, self._dra)
             for part in (*parts, self._sidecars, self._files):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
-            tasks.create_task(self._give_back_memory(), name="memory")
+            tasks.create_task(self._release_freed_memory(), name="memory")
             if self.server is not None:
                 tasks.create_task(self.server.run(), name="server")
 
-    async def _give_back_memory(self) -> None:
+    async def _release_freed_memory(self) -> None:
         """Return freed memory to the system after a burst of pod changes, checking every second.
 
         That memory is the reference cycles of ended pod workers, and the buffers of calls.
         """
-        turnover = Turnover(2 << 20)
-        self._pods.add_listener(lambda _old, _new: turnover.let_go(_POD_CHANGE_BYTES))
+        turnover = HeapTrimmer(2 << 20)
+        self._pods.add_listener(lambda _old, _new: turnover.count_freed(_POD_CHANGE_BYTES))
         while True:
             await asyncio.sleep(1)
-            turnover.sweep()
+            turnover.trim_if_due()

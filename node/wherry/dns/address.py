@@ -22,19 +22,19 @@ def parse_address(text: str) -> IpAddress | None:
         return None
 
 
-def dashed(address: str) -> str:
+def to_dashed_label(address: str) -> str:
     """Return an address as a label: `10-244-1-3`, `fd00--3`."""
     return address.replace(".", "-").replace(":", "-")
 
 
-def from_dashed(label: str) -> IpAddress | None:
+def parse_dashed_label(label: str) -> IpAddress | None:
     """Parse a DNS label such as `10-244-1-3` as an IP address; return None if it is not one."""
     if not label.replace("-", "").isalnum():
         return None
     return parse_address(label.replace("-", ".")) or parse_address(label.replace("-", ":"))
 
 
-def from_reverse(name: tuple[str, ...]) -> IpAddress | None:
+def parse_reverse_name(name: tuple[str, ...]) -> IpAddress | None:
     """Return the IP address of a name in `in-addr.arpa` or `ip6.arpa`; otherwise None."""
     match name[::-1]:
         case ("arpa", "in-addr", *octets):

@@ -27,7 +27,7 @@ from enum import IntEnum
 from ipaddress import IPv4Address, ip_address
 
 from wherry.api.families import IpAddress
-from wherry.dns.address import from_dashed, from_reverse
+from wherry.dns.address import parse_dashed_label, parse_reverse_name
 from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
 
 Name = tuple[str, ...]
@@ -35,7 +35,7 @@ SPEC_VERSION = "1.1.0"
 CLUSTERSET: Name = ("clusterset", "local")
 
 
-class Type(IntEnum):
+class RecordType(IntEnum):
     """Record types that the zone has, and others that clients ask for."""
 
     A = 1
@@ -82,17 +82,17 @@ Data = IpAddress | Name | Srv | Soa | str
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ResourceRecord:
     """A resource record of class IN; a str as data is the text of a TXT record."""
 
     name: Name
-    type: Type
+    type: RecordType
     ttl_s: int
     data: Data
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class DnsAnswer:
     """The answer to a DNS question: response code and records.
 
     Attributes:
@@ -104,14 +104,14 @@ class Answer:
     """
 
     rcode: Rcode = Rcode.NOERROR
-    records: tuple[Record, ...] = ()
-    additional: tuple[Record, ...] = ()
-    authority: tuple[Record, ...] = ()
+    records: tuple[ResourceRecord, ...] = ()
+    additional: tuple[ResourceRecord, ...] = ()
+    authority: tuple[ResourceRecord, ...] = ()
     chase: Name | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Domain:
+class ClusterDomain:
     """The zone's name, the addresses of its server, and the TTL of answers."""
 
     name: Name
@@ -119,18 +119,18 @@ class Domain:
     ttl_s: int = 5
 
     @property
-    def soa(self) -> Record:
+    def soa(self) -> ResourceRecord:
         """Return the zone's SOA record."""
         data = Soa(("ns", "dns", *self.name), ("hostmaster", *self.name), self.ttl_s)
-        return Record(self.name, Type.SOA, self.ttl_s, data)
+        return ResourceRecord(self.name, RecordType.SOA, self.ttl_s, data)
 
 
-def name_of(text: str) -> Name:
+def split_labels(text: str) -> Name:
     """Split `web.default.svc.` into labels."""
     return tuple(label.lower() for label in text.rstrip(".").split(".") if label)
 
 
-def answer(name: Name, wanted: int, zone: Zone, domain: Domain) -> Answer | None:
+def answer(name: Name, wanted: int, zone: Zone, domain: ClusterDomain) -> DnsAnswer | None:
     """Answer a question from the zone.
 
     Args:
@@ -144,124 +144,153 @@ def answer(name: Name, wanted: int, zone: Zone, domain: Domain) -> Answer | None
     """
     if name[-len(domain.name) :] == domain.name:
         relative = name[: len(name) - len(domain.name)]
-        return _select(wanted, _lookup(relative, zone, domain), zone, domain)
+        return _answer_of_type(wanted, _lookup(relative, zone, domain), zone, domain)
     if zone.clusterset and name[-2:] == CLUSTERSET:
         return answer(name, wanted, zone.clusterset, replace(domain, name=CLUSTERSET))
-    if (address := from_reverse(name)) and (found := _reverse(name, str(address), zone, domain)):
-        return _select(wanted, found, zone, domain)
+    if (address := parse_reverse_name(name)) and (
+        found := _ptr_records(name, str(address), zone, domain)
+    ):
+        return _answer_of_type(wanted, found, zone, domain)
     return None
 
 
-def _select(wanted: int, found: list[Record] | None, zone: Zone, domain: Domain) -> Answer:
+def _answer_of_type(
+    wanted: int, found: list[ResourceRecord] | None, zone: Zone, domain: ClusterDomain
+) -> DnsAnswer:
     """Build the DNS answer from those records in `found` that have the type `wanted`.
 
     `found` None means that the name does not exist, and gives NXDOMAIN.
     """
     if found is None:
-        return Answer(Rcode.NXDOMAIN, authority=(domain.soa,))
-    alias = next((record for record in found if record.type is Type.CNAME), None)
+        return DnsAnswer(Rcode.NXDOMAIN, authority=(domain.soa,))
+    alias = next((record for record in found if record.type is RecordType.CNAME), None)
     if alias is not None:
-        chase = alias.data if wanted not in (Type.CNAME, Type.ANY) else None
-        return Answer(records=(alias,), chase=chase if isinstance(chase, tuple) else None)
-    chosen = tuple(r for r in found if r.type == wanted or wanted == Type.ANY)
+        chase = alias.data if wanted not in (RecordType.CNAME, RecordType.ANY) else None
+        return DnsAnswer(records=(alias,), chase=chase if isinstance(chase, tuple) else None)
+    chosen = tuple(r for r in found if r.type == wanted or wanted == RecordType.ANY)
     if not chosen:
-        return Answer(authority=(domain.soa,))
-    return Answer(records=chosen, additional=_targets(chosen, zone, domain))
+        return DnsAnswer(authority=(domain.soa,))
+    return DnsAnswer(records=chosen, additional=_srv_target_addresses(chosen, zone, domain))
 
 
-def _targets(records: Iterable[Record], zone: Zone, domain: Domain) -> tuple[Record, ...]:
+def _srv_target_addresses(
+    records: Iterable[ResourceRecord], zone: Zone, domain: ClusterDomain
+) -> tuple[ResourceRecord, ...]:
     """Return the addresses of SRV targets, which save clients another query."""
     targets = dict.fromkeys(r.data.target for r in records if isinstance(r.data, Srv))
-    found: list[Record] = []
+    found: list[ResourceRecord] = []
     for target in targets:
         relative = target[: len(target) - len(domain.name)]
-        found += [r for r in _lookup(relative, zone, domain) or () if r.type is not Type.SRV]
+        found += [r for r in _lookup(relative, zone, domain) or () if r.type is not RecordType.SRV]
     return tuple(found)
 
 
-def _lookup(name: Name, zone: Zone, domain: Domain) -> list[Record] | None:
+def _lookup(name: Name, zone: Zone, domain: ClusterDomain) -> list[ResourceRecord] | None:
     """Return all records of a name relative to the zone; None where there is no such name."""
     full = (*name, *domain.name)
-    found: list[Record] | None = None
+    found: list[ResourceRecord] | None = None
     match name:
         case ():
             server = ("ns", "dns", *domain.name)
-            found = [domain.soa, Record(full, Type.NS, domain.ttl_s, server)]
+            found = [domain.soa, ResourceRecord(full, RecordType.NS, domain.ttl_s, server)]
         case ("dns-version",):
-            found = [Record(full, Type.TXT, domain.ttl_s, SPEC_VERSION)]
+            found = [ResourceRecord(full, RecordType.TXT, domain.ttl_s, SPEC_VERSION)]
         case ("ns", "dns"):
-            found = [Record(full, Type.A, domain.ttl_s, address) for address in domain.servers]
+            found = [
+                ResourceRecord(full, RecordType.A, domain.ttl_s, address)
+                for address in domain.servers
+            ]
         case ("dns",) | ("svc",) | ("pod",) | (_, "pod"):
             found = []
-        case (spelled, _, "pod") if address := from_dashed(spelled):
-            found = [_address(full, address, domain)]
+        case (spelled, _, "pod") if address := parse_dashed_label(spelled):
+            found = [_address_record(full, address, domain)]
         case (namespace, "svc") if zone.has_namespace(namespace):
             found = []
         case (*rest, service, namespace, "svc") if record := zone.get(namespace, service):
-            found = _service(tuple(rest), full, record, domain)
+            found = _service_records(tuple(rest), full, record, domain)
     return found
 
 
-def _address(name: Name, address: IpAddress, domain: Domain) -> Record:
-    return Record(name, Type.A if address.version == 4 else Type.AAAA, domain.ttl_s, address)
+def _address_record(name: Name, address: IpAddress, domain: ClusterDomain) -> ResourceRecord:
+    return ResourceRecord(
+        name, RecordType.A if address.version == 4 else RecordType.AAAA, domain.ttl_s, address
+    )
 
 
-def _service(rest: Name, full: Name, service: ServiceRecord, domain: Domain) -> list[Record] | None:
+def _service_records(
+    rest: Name, full: Name, service: ServiceRecord, domain: ClusterDomain
+) -> list[ResourceRecord] | None:
     """Return the records for a Service's name or a name below it; None if it does not exist.
 
     `rest` are the labels before the Service's name, such as a hostname or `_http._tcp`.
     """
     match rest:
         case ():  # a headless Service without ready endpoints is NXDOMAIN (section 2.4.1)
-            return _service_itself(full, service, domain) or None
+            return _service_name_records(full, service, domain) or None
         case (protocol,) if protocol.startswith("_"):
-            there = any(f"_{port.protocol}" == protocol for port, _ in _ports(service))
+            there = any(f"_{port.protocol}" == protocol for port, _ in _srv_ports(service))
             return [] if there else None
         case (label,):
             those = [endpoint.address for endpoint in service.endpoints if endpoint.label == label]
-            return _addresses(full, those, domain) or None
+            return _address_records(full, those, domain) or None
         case (port_name, protocol) if port_name.startswith("_") and protocol.startswith("_"):
             found = [
                 (port, endpoint)
-                for port, endpoint in _ports(service)
+                for port, endpoint in _srv_ports(service)
                 if (f"_{port.name}", f"_{port.protocol}") == (port_name, protocol) and port.name
             ]
-            return _srv(full, found, service, domain) or None
+            return _srv_records(full, found, service, domain) or None
         case _:
             return None
 
 
-def _service_itself(full: Name, service: ServiceRecord, domain: Domain) -> list[Record]:
+def _service_name_records(
+    full: Name, service: ServiceRecord, domain: ClusterDomain
+) -> list[ResourceRecord]:
     if service.external_name:
-        return [Record(full, Type.CNAME, domain.ttl_s, name_of(service.external_name))]
+        return [
+            ResourceRecord(
+                full, RecordType.CNAME, domain.ttl_s, split_labels(service.external_name)
+            )
+        ]
     addresses = service.cluster_ips or [endpoint.address for endpoint in service.endpoints]
-    return [*_addresses(full, addresses, domain), *_srv(full, _ports(service), service, domain)]
+    return [
+        *_address_records(full, addresses, domain),
+        *_srv_records(full, _srv_ports(service), service, domain),
+    ]
 
 
-def _addresses(full: Name, addresses: Iterable[str], domain: Domain) -> list[Record]:
-    return [_address(full, ip_address(each), domain) for each in dict.fromkeys(addresses)]
+def _address_records(
+    full: Name, addresses: Iterable[str], domain: ClusterDomain
+) -> list[ResourceRecord]:
+    return [_address_record(full, ip_address(each), domain) for each in dict.fromkeys(addresses)]
 
 
-def _ports(service: ServiceRecord) -> list[tuple[PortRecord, EndpointRecord | None]]:
+def _srv_ports(service: ServiceRecord) -> list[tuple[PortRecord, EndpointRecord | None]]:
     """Return (port, endpoint) for a Service's SRV records; endpoint is None unless headless."""
     if service.headless:
         return [(port, endpoint) for endpoint in service.endpoints for port in endpoint.ports]
     return [(port, None) for port in service.ports]
 
 
-def _srv(
+def _srv_records(
     full: Name,
     ports: list[tuple[PortRecord, EndpointRecord | None]],
     service: ServiceRecord,
-    domain: Domain,
-) -> list[Record]:
+    domain: ClusterDomain,
+) -> list[ResourceRecord]:
     base = (service.name, service.namespace, "svc", *domain.name)
     # A dual-stack pod is two endpoints of one hostname.
     targets = dict.fromkeys((port.port, (e.label, *base) if e else base) for port, e in ports)
-    return [Record(full, Type.SRV, domain.ttl_s, Srv(100 // len(targets), *to)) for to in targets]
+    return [
+        ResourceRecord(full, RecordType.SRV, domain.ttl_s, Srv(100 // len(targets), *to))
+        for to in targets
+    ]
 
 
-def _reverse(name: Name, address: str, zone: Zone, domain: Domain) -> list[Record]:
+def _ptr_records(
+    name: Name, address: str, zone: Zone, domain: ClusterDomain
+) -> list[ResourceRecord]:
     """Return the PTR records of an address; none where the address is not of this cluster."""
     names: list[Name] = []
     for service in zone.by_address(address):
@@ -270,4 +299,4 @@ def _reverse(name: Name, address: str, zone: Zone, domain: Domain) -> list[Recor
             names = [base]
             break
         names += [(e.label, *base) for e in service.endpoints if e.address == address]
-    return [Record(name, Type.PTR, domain.ttl_s, target) for target in names]
+    return [ResourceRecord(name, RecordType.PTR, domain.ttl_s, target) for target in names]

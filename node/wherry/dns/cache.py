@@ -55,14 +55,14 @@ class _Entry:
 
 
 @dataclass(slots=True)
-class _Lookup:
+class _PendingLookup:
     question: Question
     tcp: bool
     done: asyncio.Event = field(default_factory=asyncio.Event)
     reply: UpstreamReply = field(default_factory=UpstreamReply)
 
 
-class Cache:
+class UpstreamCache:
     """An LRU cache of `size` upstream DNS replies, each fresh for at most `most_ttl_s`."""
 
     def __init__(
@@ -74,8 +74,8 @@ class Cache:
         self._clock = clock
         self._rng = rng
         self._entries: OrderedDict[Question, _Entry] = OrderedDict()
-        self._lookups: dict[Question, _Lookup] = {}
-        self._queue: asyncio.Queue[_Lookup] = asyncio.Queue()
+        self._lookups: dict[Question, _PendingLookup] = {}
+        self._queue: asyncio.Queue[_PendingLookup] = asyncio.Queue()
         self._waiting = asyncio.Semaphore(_MAX_WAITING)
 
     async def run(self) -> None:
@@ -100,34 +100,34 @@ class Cache:
         metrics.CACHE_MISSES.inc()
         lookup = self._lookups.get(question)
         if lookup is None:
-            lookup = self._lookups[question] = _Lookup(question, tcp)
+            lookup = self._lookups[question] = _PendingLookup(question, tcp)
             self._queue.put_nowait(lookup)
         if entry is None or -left_s > STALE_S:
-            await self._wait_if_room(lookup)
+            await self._wait_unless_overloaded(lookup)
             return lookup.reply
         if not entry.failing:
             with suppress(TimeoutError):
                 async with asyncio.timeout(PATIENCE_S):
-                    await self._wait_if_room(lookup)
-        if lookup.reply.conclusive:
+                    await self._wait_unless_overloaded(lookup)
+        if lookup.reply.is_conclusive:
             return lookup.reply
         entry.failing = True
         metrics.SERVED_STALE.inc()
         return parse_reply(entry.reply, most_ttl_s=STALE_TTL_S)
 
-    async def _wait_if_room(self, lookup: _Lookup) -> None:
+    async def _wait_unless_overloaded(self, lookup: _PendingLookup) -> None:
         if not self._waiting.locked():
             async with self._waiting:
                 await lookup.done.wait()
 
-    async def _look_up(self, lookup: _Lookup) -> None:
+    async def _look_up(self, lookup: _PendingLookup) -> None:
         question = lookup.question
         try:
             for edns in (True, False):  # a server that does not know EDNS says FORMERR
                 raw = await self._exchange(question, tcp=lookup.tcp, edns=edns)
                 lookup.reply = parse_reply(raw, most_ttl_s=self._most_ttl_s)
-                if lookup.reply.conclusive:
-                    self._keep(question, raw, lookup.reply)
+                if lookup.reply.is_conclusive:
+                    self._store_reply(question, raw, lookup.reply)
                 if lookup.reply.rcode is not Rcode.FORMERR:
                     break
         except UnavailableError as error:
@@ -145,15 +145,15 @@ class Cache:
             return await self._upstream.exchange(message, tcp=True, servers=question.servers)
         return reply
 
-    def _keep(self, question: Question, raw: bytes, reply: UpstreamReply) -> None:
-        self._drop(question)
+    def _store_reply(self, question: Question, raw: bytes, reply: UpstreamReply) -> None:
+        self._evict(question)
         if reply.ttl_s and len(raw) <= _LARGEST_BYTES:
             kind = "denial" if reply.authority else "success"
             self._entries[question] = _Entry(raw, kind, self._clock.monotonic() + reply.ttl_s)
             metrics.CACHE_ENTRIES[kind].inc()
         if len(self._entries) > self._size:
-            self._drop(next(iter(self._entries)))
+            self._evict(next(iter(self._entries)))
 
-    def _drop(self, question: Question) -> None:
+    def _evict(self, question: Question) -> None:
         if entry := self._entries.pop(question, None):
             metrics.CACHE_ENTRIES[entry.kind].dec()

@@ -9,9 +9,9 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.dns.address import Server, parse_server
-from wherry.dns.dns import Dns, DnsConfig
+from wherry.dns.dns import DnsConfig, DnsServer
 from wherry.dns.listener import SocketListener
-from wherry.dns.upstream import Servers, SocketUpstream
+from wherry.dns.upstream import SocketUpstream, UpstreamServers
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.nft import NftCommand
@@ -20,13 +20,13 @@ from wherry.host.thread import HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class DnsFlags:
     """The flags of `wherry dns`."""
 
     client: ClientFlags
@@ -64,13 +64,13 @@ class Flags:
 
 
 @process_command("dns", health_port=10258)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: DnsFlags) -> None:
     """Answer the cluster's names on this node, also while every master is dead."""
 
-    async def main(runtime: Runtime) -> None:
-        listening = [_server("--listen", text) for text in flags.listen]
-        given = [_server("--upstream", text) for text in flags.upstream]
-        servers = Servers(given, ResolvConf(flags.resolv_conf).read, listening, log.warning)
+    async def main(runtime: ProcessRuntime) -> None:
+        listening = [_parse_server_flag("--listen", text) for text in flags.listen]
+        given = [_parse_server_flag("--upstream", text) for text in flags.upstream]
+        servers = UpstreamServers(given, ResolvConf(flags.resolv_conf).read, listening, log.warning)
         api = flags.client.connect(runtime.rng)
         host = HostThread()
         listener = SocketListener(
@@ -80,7 +80,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             iptables=IptablesCommand(host),
             nft=NftCommand(host) if flags.redirect else None,
         )
-        dns = Dns(
+        dns = DnsServer(
             DnsConfig(
                 flags.cluster_domain,
                 tuple(address for address, _ in listening),
@@ -96,7 +96,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             custom=DiskFile(flags.state_dir / "coredns-custom.json"),
             clock=runtime.clock,
         )
-        runtime.health.add_check("services", dns.not_ready)
+        runtime.health.add_check("services", dns.not_ready_reason)
         runtime.health.add_check("listening", lambda: None if listener.serving else "not yet")
         try:
             await dns.run()
@@ -107,7 +107,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     run(main, process)
 
 
-def _server(flag: str, text: str) -> Server:
+def _parse_server_flag(flag: str, text: str) -> Server:
     try:
         server = parse_server(text)
     except ValueError as error:

@@ -16,9 +16,9 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder, reference
 from wherry.client.informer import Informer
 from wherry.dns import metrics
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
-from wherry.process.config_file import document, name_repeats
+from wherry.process.config_file import single_document, warn_duplicate_keys
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ class ConfigMapWatch:
         self,
         api: Api,
         name: str,
-        state: File,
+        state: AtomicFile,
         configure: Callable[[Mapping[str, str]], Iterable[str]],
         *,
         clock: Clock,
@@ -59,7 +59,7 @@ class ConfigMapWatch:
         )
         self._informer.add_listener(lambda _old, new: self._apply(new or _ConfigMap()))
 
-    def recall(self) -> None:
+    def load_saved(self) -> None:
         """Call `configure` with the last valid data of the ConfigMap, saved in the state file."""
         try:
             self._configure(msgspec.json.decode(self._state.load() or b"{}", type=dict[str, str]))
@@ -83,7 +83,7 @@ class ConfigMapWatch:
                 self._warn(config_map, "; ".join(remarks), "NoEffect")
             for key, text in data.items():
                 if text.lstrip("\ufeff \r\n").startswith("{"):
-                    self._name_repeats(config_map, key, text)
+                    self._warn_duplicate_keys(config_map, key, text)
             if (encoded := msgspec.json.encode(data)) != (self._state.load() or b"{}"):
                 self._state.save(encoded)
         except ValueError as error:
@@ -92,10 +92,10 @@ class ConfigMapWatch:
         except HostError as error:
             log.warning("last known ConfigMap not saved: %s", error)
 
-    def _name_repeats(self, config_map: _ConfigMap, key: str, text: str) -> None:
+    def _warn_duplicate_keys(self, config_map: _ConfigMap, key: str, text: str) -> None:
         with contextlib.suppress(ValueError):  # `configure` has judged the text
-            found = document(text.removeprefix("\ufeff"))
-            name_repeats(found, lambda why: self._warn(config_map, f"{key}: {why}"))
+            found = single_document(text.removeprefix("\ufeff"))
+            warn_duplicate_keys(found, lambda why: self._warn(config_map, f"{key}: {why}"))
 
     def _warn(
         self, config_map: _ConfigMap, message: str, reason: str = "InvalidConfiguration"

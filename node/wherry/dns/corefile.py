@@ -20,8 +20,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from wherry.dns.address import Server, parse_address, parse_server
-from wherry.dns.answer import Name, Rcode, Type
-from wherry.dns.block import Block, Forward, Rewrite, Template
+from wherry.dns.answer import Name, Rcode, RecordType
+from wherry.dns.block import ForwardRule, RewriteRule, ServerBlock, Template
 from wherry.dns.settings import add_hosts, parse_name
 
 _TOKEN: Final = re.compile(r'"((?:\\.|[^"\\])*)"|#.*|(\S+)')
@@ -62,7 +62,7 @@ class _Line:
 
 def parse_custom(
     data: Mapping[str, str], own: Collection[Server], remark: Callable[[str], None]
-) -> dict[Name, Block]:
+) -> dict[Name, ServerBlock]:
     """Parse the ConfigMap coredns-custom into server blocks by domain.
 
     The block of the root domain `()` has the `.override` directives.
@@ -75,22 +75,24 @@ def parse_custom(
     Raises:
         ValueError: a brace is missing; the message begins with the key.
     """
-    blocks: dict[Name, Block] = {(): Block()}
+    blocks: dict[Name, ServerBlock] = {(): ServerBlock()}
     for key, text in sorted(data.items()):
-        reader = _Reader(key, own, remark)
+        reader = _CorefileParser(key, own, remark)
         if key.endswith(".override"):
-            reader.read(_lines(key, text), (), blocks[()])
+            reader.parse_directives(_parse_lines(key, text), (), blocks[()])
         elif key.endswith(".server"):
-            for server in _lines(key, text):
+            for server in _parse_lines(key, text):
                 for domain in reader.domains(server):
-                    reader.read(server.inner, domain, blocks.setdefault(domain, Block()))
+                    reader.parse_directives(
+                        server.inner, domain, blocks.setdefault(domain, ServerBlock())
+                    )
         else:
             remark(f"{key}: has no effect: only keys that end in .server or .override are read")
-    blocks[()].forwards.append(Forward((), ()))
+    blocks[()].forwards.append(ForwardRule((), ()))
     return blocks
 
 
-def _lines(key: str, text: str) -> list[_Line]:
+def _parse_lines(key: str, text: str) -> list[_Line]:
     """Parse Corefile text into a tree of lines, and return the top-level ones.
 
     As in CoreDNS, braces count only as words of their own.
@@ -119,51 +121,55 @@ def _lines(key: str, text: str) -> list[_Line]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Reader:
-    """Parses the Corefile directives under one key of coredns-custom into `Block`s."""
+class _CorefileParser:
+    """Parses the Corefile directives under one key of coredns-custom into `ServerBlock`s."""
 
     key: str
     own: Collection[Server]
     remark: Callable[[str], None]
 
-    def _say(self, line: _Line, text: str) -> None:
+    def _add_warning(self, line: _Line, text: str) -> None:
         self.remark(f"{self.key}: line {line.number}: {text}")
 
     def domains(self, server: _Line) -> Iterator[Name]:
         for word in " ".join(server.words).replace(",", " ").split():
             try:
-                yield _domain(word.removeprefix("dns://").removesuffix(":53"))
+                yield _parse_domain(word.removeprefix("dns://").removesuffix(":53"))
             except ValueError:
-                self._say(server, f"the block {word!r} has no effect: expected DOMAIN or DOMAIN:53")
+                self._add_warning(
+                    server, f"the block {word!r} has no effect: expected DOMAIN or DOMAIN:53"
+                )
 
-    def read(self, lines: Sequence[_Line], domain: Name, block: Block) -> None:
+    def parse_directives(self, lines: Sequence[_Line], domain: Name, block: ServerBlock) -> None:
         for line in lines:
             try:
-                self._directive(line, domain, block)
+                self._parse_directive(line, domain, block)
             except ValueError as error:
-                self._say(line, f"{line.words[0]} has no effect: {error}")
+                self._add_warning(line, f"{line.words[0]} has no effect: {error}")
 
-    def _directive(self, line: _Line, domain: Name, block: Block) -> None:
+    def _parse_directive(self, line: _Line, domain: Name, block: ServerBlock) -> None:
         match line.words:
             case ["hosts", *arguments]:
-                self._hosts(line, arguments, domain, block)
+                self._parse_hosts(line, arguments, domain, block)
             case ["forward", source, *targets]:
-                block.forwards.append(self._forward(line, _domain(source), targets))
+                block.forwards.append(self._parse_forward(line, _parse_domain(source), targets))
             case ["rewrite", *arguments]:
-                block.rewrites.append(_rewrite(arguments + _flattened(line)))
-            case ["template", "IN" | "ANY", wanted, *domains] if wanted in Type.__members__:
-                within = [_domain(each) for each in domains] or [domain]
-                block.templates.append(_template(line, Template(Type[wanted], within)))
+                block.rewrites.append(_parse_rewrite(arguments + _inner_words(line)))
+            case ["template", "IN" | "ANY", wanted, *domains] if wanted in RecordType.__members__:
+                within = [_parse_domain(each) for each in domains] or [domain]
+                block.templates.append(_parse_template(line, Template(RecordType[wanted], within)))
             case ["template", *_]:
                 raise ValueError(
-                    f"expected class IN or ANY, and one of {', '.join(Type.__members__)}"
+                    f"expected class IN or ANY, and one of {', '.join(RecordType.__members__)}"
                 )
             case [name, *_] if name not in _ALWAYS_ON:
                 raise ValueError("the directives are hosts, forward, rewrite and template")
 
-    def _hosts(self, line: _Line, arguments: list[str], domain: Name, block: Block) -> None:
+    def _parse_hosts(
+        self, line: _Line, arguments: list[str], domain: Name, block: ServerBlock
+    ) -> None:
         if arguments and "/" in arguments[0]:
-            self._say(
+            self._add_warning(
                 line, f"the file {arguments[0]} is not read: write its entries into the block"
             )
         for entry in line.inner:
@@ -171,36 +177,36 @@ class _Reader:
                 if entry.words[0] not in ("fallthrough", "ttl", "reload", "no_reverse"):
                     add_hosts(block.hosts, entry.words)
             except ValueError as error:
-                self._say(entry, f"the entry has no effect: {error}")
+                self._add_warning(entry, f"the entry has no effect: {error}")
         # In an override this would end all other names; k3s' CoreDNS refuses a second `hosts` there.
         if domain and not line.options("fallthrough"):
-            block.closed += [_domain(each) for each in arguments[1:]] or [domain]
+            block.closed += [_parse_domain(each) for each in arguments[1:]] or [domain]
 
-    def _forward(self, line: _Line, source: Name, targets: list[str]) -> Forward:
-        excepted = [_domain(each) for words in line.options("except") for each in words]
+    def _parse_forward(self, line: _Line, source: Name, targets: list[str]) -> ForwardRule:
+        excepted = [_parse_domain(each) for words in line.options("except") for each in words]
         for option in line.inner:
             if option.words[0] != "except":
-                self._say(option, f"the option {option.words[0]} of forward has no effect")
+                self._add_warning(option, f"the option {option.words[0]} of forward has no effect")
         try:
             named = [t.removeprefix("dns://") for t in targets if t != "/etc/resolv.conf"]
             servers = tuple(each for each in map(parse_server, named) if each not in self.own)
         except ValueError as error:
-            self._say(
+            self._add_warning(
                 line, f"forward: {error}, and only plain DNS is supported: its names get SERVFAIL"
             )
-            return Forward(source, None, excepted)
-        return Forward(source, servers, excepted)
+            return ForwardRule(source, None, excepted)
+        return ForwardRule(source, servers, excepted)
 
 
-def _domain(text: str) -> Name:
+def _parse_domain(text: str) -> Name:
     return () if text == "." else parse_name(text)
 
 
-def _flattened(line: _Line) -> list[str]:
+def _inner_words(line: _Line) -> list[str]:
     return [word for inner in line.inner for word in inner.words]
 
 
-def _rewrite(words: list[str]) -> Rewrite:
+def _parse_rewrite(words: list[str]) -> RewriteRule:
     """Parse the arguments of a Corefile `rewrite`: `[continue|stop] name [KIND] FROM TO`.
 
     A trailing `answer ...` is ignored, since answers always carry the name that was asked.
@@ -208,7 +214,7 @@ def _rewrite(words: list[str]) -> Rewrite:
     stop = words[:1] != ["continue"]
     match words[1:] if words[:1] in (["continue"], ["stop"]) else words:
         case ["name", "regex", pattern, target, *_]:
-            return Rewrite(_compiled(pattern), target, stop)
+            return RewriteRule(_compile_re2(pattern), target, stop)
         case ["name", kind, source, target, *_] if kind in _PATTERNS:
             pass
         case ["name", source, target]:
@@ -219,15 +225,15 @@ def _rewrite(words: list[str]) -> Rewrite:
         raise ValueError(f"{target} is an address: give the name an entry in hosts")
     source, target = (each.lower().removesuffix(".") + "." for each in (source, target))
     pattern, result = _PATTERNS[kind]
-    return Rewrite(_compiled(pattern.format(re.escape(source))), result.format(target), stop)
+    return RewriteRule(_compile_re2(pattern.format(re.escape(source))), result.format(target), stop)
 
 
-def _template(line: _Line, template: Template) -> Template:
+def _parse_template(line: _Line, template: Template) -> Template:
     for inner in line.inner:
         match inner.words:
             case ["match", *patterns]:
                 template = replace(
-                    template, patterns=[*template.patterns, *map(_compiled, patterns)]
+                    template, patterns=[*template.patterns, *map(_compile_re2, patterns)]
                 )
             case ["answer", *records]:
                 for record in records:
@@ -252,7 +258,7 @@ def _with_record(template: Template, text: str) -> Template:
     raise ValueError(f"{text!r} is not '{{{{ .Name }}}} TTL IN A|AAAA|CNAME' with a constant value")
 
 
-def _compiled(pattern: str) -> Any:
+def _compile_re2(pattern: str) -> Any:
     """Compile a regular expression with RE2: Go's syntax, and linear time for any query name."""
     import re2  # a cluster without such rules never loads it
 

@@ -23,19 +23,19 @@ from wherry.api.objects import EndpointSlice, Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.dns.answer import Domain, name_of
-from wherry.dns.cache import Cache
+from wherry.dns.answer import ClusterDomain, split_labels
+from wherry.dns.cache import UpstreamCache
 from wherry.dns.config_map import ConfigMapWatch
 from wherry.dns.corefile import parse_custom
-from wherry.dns.listener import Listener
+from wherry.dns.listener import QueryListener
 from wherry.dns.redirect import DNS_PORT
 from wherry.dns.resolver import Resolver
-from wherry.dns.settings import Settings, parse_settings
+from wherry.dns.settings import DnsSettings, parse_settings
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import ServiceRecord, service_record
-from wherry.host.file import File, MemoryFile
+from wherry.host.file import AtomicFile, MemoryFile
 from wherry.host.thread import HostError
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ class DnsConfig:
     cache_ttl_s: int = 30
 
 
-class Dns:
+class DnsServer:
     """The cluster DNS server of one node.
 
     The files `state`, `settings` and `custom` keep the last known Services and the ConfigMaps
@@ -72,64 +72,64 @@ class Dns:
         self,
         config: DnsConfig,
         api: Api,
-        listener: Listener,
+        listener: QueryListener,
         upstream: Upstream,
-        state: File,
+        state: AtomicFile,
         rng: Random,
         *,
-        settings: File,
+        settings: AtomicFile,
         clock: Clock,
-        custom: File | None = None,
+        custom: AtomicFile | None = None,
     ) -> None:
         self._config = config
-        self._domain = Domain(
-            name_of(config.cluster_domain),
+        self._domain = ClusterDomain(
+            split_labels(config.cluster_domain),
             tuple(IPv4Address(server) for server in config.servers),
             config.ttl_s,
         )
         self._listener = listener
         self._state = state
-        self._cache = Cache(
+        self._cache = UpstreamCache(
             upstream, size=config.cache_size, most_ttl_s=config.cache_ttl_s, clock=clock, rng=rng
         )
         self.resolver = Resolver(self._domain, upstream, self._cache, clock=clock, rng=rng)
         self._own = [(address, DNS_PORT) for address in config.servers]
-        self._settings = Settings()
+        self._settings = DnsSettings()
         self._config_maps = [
             ConfigMapWatch(api, name, file, configure, clock=clock, rng=rng)
             for name, file, configure in (
                 ("kube-dns", settings, self._configure),
-                ("coredns-custom", custom or MemoryFile(), self._customize),
+                ("coredns-custom", custom or MemoryFile(), self._apply_coredns_custom),
             )
         ]
         self._live = False
         self._dirty = asyncio.Event()
-        self._saving = Trouble(log, "the last known state is saved again")
+        self._saving = FailureLogger(log, "the last known state is saved again")
         self._services = Informer(api, kinds.SERVICE, Service, rng=rng)
         self._slices = Informer(api, kinds.ENDPOINT_SLICE, EndpointSlice, rng=rng)
-        self._slices.add_index("service", _service_of)
+        self._slices.add_index("service", _service_keys_of_slice)
         self._services.add_listener(self._service_changed)
         self._slices.add_listener(self._slice_changed)
 
-    def not_ready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return why names of the cluster cannot be answered, None when they can."""
         return None if self.resolver.loaded else "no Services known yet"
 
     async def run(self) -> None:
         """Serve DNS queries and watch Services, EndpointSlices and settings, until cancelled."""
-        self._recall()
+        self._load_saved_records()
         for config_map in self._config_maps:
-            config_map.recall()
+            config_map.load_saved()
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._services.run(), name="dns-services")
                 tasks.create_task(self._slices.run(), name="dns-slices")
-                tasks.create_task(self._go_live(), name="dns-live")
+                tasks.create_task(self._switch_to_live_data(), name="dns-live")
                 tasks.create_task(self._save_changes(), name="dns-save")
                 for config_map in self._config_maps:
                     tasks.create_task(config_map.run(), name="dns-settings")
                 tasks.create_task(self._cache.run(), name="dns-cache")
-                serving = self._listener.serve(self.resolver.handle, self.resolver.at_once)
+                serving = self._listener.serve(self.resolver.handle, self.resolver.cached_reply)
                 tasks.create_task(serving, name="dns-listen")
         finally:
             self._save()
@@ -140,7 +140,7 @@ class Dns:
         self.resolver.configure(self._settings)
         return []
 
-    def _customize(self, data: Mapping[str, str]) -> list[str]:
+    def _apply_coredns_custom(self, data: Mapping[str, str]) -> list[str]:
         remarks: list[str] = []
         blocks = parse_custom(data, self._own, remarks.append)
         self._settings = replace(self._settings, blocks=blocks)
@@ -149,37 +149,39 @@ class Dns:
 
     # -- the zone ----------------------------------------------------------------
 
-    async def _go_live(self) -> None:
+    async def _switch_to_live_data(self) -> None:
         await self._services.synced.wait()
         await self._slices.synced.wait()
-        self.resolver.load(self._record(service) for service in self._services.values())
+        self.resolver.load(self._service_record(service) for service in self._services.values())
         self._live = True
         self._dirty.set()
 
-    def _record(self, service: Service) -> ServiceRecord:
+    def _service_record(self, service: Service) -> ServiceRecord:
         slices = self._slices.by_index("service", service.metadata.key)
         return service_record(service, slices)
 
     def _service_changed(self, old: Service | None, new: Service | None) -> None:
         if changed := new or old:
-            self._refresh(changed.metadata.key)
+            self._refresh_service(changed.metadata.key)
 
     def _slice_changed(self, old: EndpointSlice | None, new: EndpointSlice | None) -> None:
         for one in (old, new):
-            for key in _service_of(one) if one is not None else ():
-                self._refresh(key)
+            for key in _service_keys_of_slice(one) if one is not None else ():
+                self._refresh_service(key)
 
-    def _refresh(self, key: str) -> None:
+    def _refresh_service(self, key: str) -> None:
         if not self._live:
             return
         service = self._services.get(key)
         namespace, _, name = key.partition("/")
-        self.resolver.change((namespace, name), None if service is None else self._record(service))
+        self.resolver.set_service_record(
+            (namespace, name), None if service is None else self._service_record(service)
+        )
         self._dirty.set()
 
     # -- last known state --------------------------------------------------------
 
-    def _recall(self) -> None:
+    def _load_saved_records(self) -> None:
         raw = self._state.load()
         if raw is None:
             return
@@ -205,12 +207,12 @@ class Dns:
             data = msgspec.json.encode(self.resolver.records())
             if data != self._state.load():
                 self._state.save(data)
-            self._saving.succeeded()
+            self._saving.record_success()
         except HostError as error:
-            self._saving.failed(f"last known state not saved: {error}")
+            self._saving.record_failure(f"last known state not saved: {error}")
             self._dirty.set()
 
 
-def _service_of(one: EndpointSlice) -> list[str]:
+def _service_keys_of_slice(one: EndpointSlice) -> list[str]:
     name = one.metadata.labels.get(SERVICE_NAME_LABEL)
     return [f"{one.metadata.namespace}/{name}"] if name else []

@@ -29,7 +29,7 @@ from wherry.dns.address import Server
 from wherry.dns.firewall import OWNED_CHAINS, input_rules
 from wherry.dns.redirect import DNS_PORT, SOCKET_PORT, TABLE, render
 from wherry.host.iptables import Iptables
-from wherry.host.nft import Nft, removal
+from wherry.host.nft import Nft, delete_table_script
 from wherry.host.ruleset import diff
 from wherry.host.thread import HostError, HostThread
 
@@ -42,7 +42,7 @@ _Pair = tuple[socket.socket, socket.socket]
 """The UDP and the TCP socket of one address."""
 
 
-class Handler(Protocol):
+class QueryHandler(Protocol):
     """A function that answers queries."""
 
     async def __call__(self, message: bytes, *, tcp: bool) -> bytes | None:
@@ -54,10 +54,10 @@ AtOnce = Callable[[bytes], bytes | None]
 """Returns the reply to a datagram if that needs no waiting, and so no task."""
 
 
-class Listener(Protocol):
+class QueryListener(Protocol):
     """Receives DNS queries from clients and sends back the replies."""
 
-    async def serve(self, handler: Handler, at_once: AtOnce) -> None:
+    async def serve(self, handler: QueryHandler, at_once: AtOnce) -> None:
         """Serve DNS until cancelled: try the synchronous `at_once` first, then `handler`."""
         ...
 
@@ -80,7 +80,7 @@ class SocketListener:
     ) -> None:
         self._host = host
         self._addresses = tuple(addresses)
-        self._clusters = [server for server in self._addresses if _is_clusters(server[0])]
+        self._clusters = [server for server in self._addresses if _is_cluster_dns_ip(server[0])]
         self._interface = interface
         self._iptables = iptables
         self._nft = nft
@@ -89,7 +89,7 @@ class SocketListener:
         self._connections = 0
         self.serving = False
 
-    async def serve(self, handler: Handler, at_once: AtOnce = lambda _: None) -> None:
+    async def serve(self, handler: QueryHandler, at_once: AtOnce = lambda _: None) -> None:
         """Listen until cancelled.
 
         Raises:
@@ -97,7 +97,7 @@ class SocketListener:
         """
         await self._add_addresses()
         async with AsyncExitStack() as opened:
-            sockets = await self._open(opened)
+            sockets = await self._bind_and_redirect(opened)
             async with asyncio.TaskGroup() as tasks:
                 for udp, tcp in sockets:
                     tasks.create_task(self._serve_udp(udp, handler, at_once), name="dns-udp")
@@ -105,15 +105,15 @@ class SocketListener:
                 self.serving = True
                 try:
                     while True:
-                        await self._let_in()
+                        await self._ensure_firewall_rules()
                         await asyncio.sleep(_REFRESH_S)
-                        await self._refresh()
-                        await self._redirect(only_if_flushed=True)
+                        await self._restore_addresses()
+                        await self._install_redirect(only_if_flushed=True)
                 finally:
                     self.serving = False
                     await self._end_redirect()  # here, where the tasks still answer
 
-    async def _open(self, opened: AsyncExitStack) -> list[_Pair]:
+    async def _bind_and_redirect(self, opened: AsyncExitStack) -> list[_Pair]:
         """Bind the sockets, and then redirect port 53 to them; `opened` undoes both."""
         sockets = []
         for address, port in self._addresses:
@@ -121,35 +121,35 @@ class SocketListener:
             pair = await self._bind((address, SOCKET_PORT if redirected else port))
             sockets.append((opened.enter_context(pair[0]), opened.enter_context(pair[1])))
         opened.push_async_callback(self._end_redirect)
-        if not self._redirected or await self._redirect():
+        if not self._redirected or await self._install_redirect():
             return sockets
         self._redirected = []
         await opened.aclose()
-        return await self._open(opened)
+        return await self._bind_and_redirect(opened)
 
     async def _end_redirect(self) -> None:
         if self._nft is not None and self._redirected:
             self._redirected = []
             try:
-                await self._nft.apply(removal(TABLE))
+                await self._nft.apply(delete_table_script(TABLE))
             except HostError as error:
                 log.warning("the redirect of port 53 was not removed: %s", error)
 
-    async def _redirect(self, *, only_if_flushed: bool = False) -> bool:
+    async def _install_redirect(self, *, only_if_flushed: bool = False) -> bool:
         """Install the nftables table that redirects port 53; return whether it is in place."""
         if self._nft is None or not self._redirected:
             return False
         try:
             if not only_if_flushed or "dport set" not in await self._nft.read(TABLE):
-                await self._nft.apply(removal(TABLE) + render(self._redirected))
+                await self._nft.apply(delete_table_script(TABLE) + render(self._redirected))
                 for address in self._redirected:
-                    await self._host.call(_forget_diverted_flows, address)
+                    await self._host.call(_clear_stale_conntrack, address)
         except HostError as error:
             log.warning("port 53 is not redirected, so no other DNS server can use it: %s", error)
             return False
         return True
 
-    async def _refresh(self) -> None:
+    async def _restore_addresses(self) -> None:
         """Add the listen addresses again if another program removed them; sockets keep working."""
         try:
             await self._add_addresses()
@@ -160,7 +160,7 @@ class SocketListener:
         for address, _ in self._clusters:
             await self._host.call(_add_address, address, self._interface)
 
-    async def _let_in(self) -> None:
+    async def _ensure_firewall_rules(self) -> None:
         """Add firewall rules that accept queries, again after another program flushed them."""
         if self._iptables is None or not self._clusters:
             return
@@ -190,47 +190,49 @@ class SocketListener:
                 f"cannot listen on {address[0]}:{address[1]}: {error.strerror}; {remedy}"
             ) from error
 
-    async def _serve_udp(self, bound: socket.socket, handler: Handler, at_once: AtOnce) -> None:
+    async def _serve_udp(
+        self, bound: socket.socket, handler: QueryHandler, at_once: AtOnce
+    ) -> None:
         loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as tasks:
-            protocol = _Datagrams(tasks, handler, at_once)
+            protocol = _UdpProtocol(tasks, handler, at_once)
             transport, _ = await loop.create_datagram_endpoint(lambda: protocol, sock=bound)
             try:
                 await asyncio.Event().wait()
             finally:
                 transport.close()
 
-    async def _serve_tcp(self, bound: socket.socket, handler: Handler) -> None:
-        async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_tcp(self, bound: socket.socket, handler: QueryHandler) -> None:
+        async def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             if self._connections >= _TCP_CONNECTIONS:
                 writer.close()
                 return
             self._connections += 1
             try:
-                await _converse(reader, writer, handler)
+                await _serve_connection(reader, writer, handler)
             except (OSError, TimeoutError, asyncio.IncompleteReadError):
                 log.debug("TCP connection ended")
             finally:
                 self._connections -= 1
                 writer.close()
 
-        server = await asyncio.start_server(connected, sock=bound)
+        server = await asyncio.start_server(on_connection, sock=bound)
         async with server:
             await server.serve_forever()
 
 
-def _is_clusters(address: str) -> bool:
+def _is_cluster_dns_ip(address: str) -> bool:
     """Tell whether a listen address is the cluster's DNS IP, not loopback or 0.0.0.0."""
     return not IPv4Address(address).is_unspecified and not IPv4Address(address).is_loopback
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+class _UdpProtocol(asyncio.DatagramProtocol):
     """Answers DNS queries over UDP.
 
     If too many queries are in flight, those without a prepared reply are dropped; clients retry.
     """
 
-    def __init__(self, tasks: asyncio.TaskGroup, handler: Handler, at_once: AtOnce) -> None:
+    def __init__(self, tasks: asyncio.TaskGroup, handler: QueryHandler, at_once: AtOnce) -> None:
         self._at_once = at_once
         self._tasks = tasks
         self._handler = handler
@@ -259,8 +261,8 @@ class _Datagrams(asyncio.DatagramProtocol):
         log.debug("UDP: %s", exc)
 
 
-async def _converse(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, handler: Handler
+async def _serve_connection(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, handler: QueryHandler
 ) -> None:
     """Answer the queries of one connection, one after the other (RFC 7766)."""
     while True:
@@ -289,7 +291,7 @@ def _bind(address: Server) -> _Pair:
     return udp, tcp
 
 
-def _forget_diverted_flows(address: str) -> None:
+def _clear_stale_conntrack(address: str) -> None:
     """Delete conntrack entries of DNS flows to `address` that were translated elsewhere.
 
     A hostPort can capture such flows while the redirect table is missing.

@@ -32,7 +32,7 @@ from dnslib.buffer import BufferError
 from dnslib.dns import DNSError
 from dnslib.label import DNSBuffer, DNSLabelError
 
-from wherry.dns.answer import Answer, Name, Rcode, Record, Soa, Srv
+from wherry.dns.answer import DnsAnswer, Name, Rcode, ResourceRecord, Soa, Srv
 
 HEADER_BYTES: Final = 12
 UDP_BYTES: Final = 512
@@ -69,7 +69,7 @@ _MALFORMED = (
 
 
 @dataclass(frozen=True, slots=True)
-class Query:
+class DnsQuery:
     """A query that can be answered.
 
     Records of `name` get the name in `question` as their owner. `reply_bytes` is how long the reply
@@ -99,7 +99,7 @@ class UpstreamReply:
     additional: Sequence[Any] = ()
 
     @property
-    def conclusive(self) -> bool:
+    def is_conclusive(self) -> bool:
         """Tell whether the reply is NOERROR or NXDOMAIN, as opposed to a server failure."""
         return self.rcode in (Rcode.NOERROR, Rcode.NXDOMAIN)
 
@@ -113,65 +113,65 @@ _NO_REPLY: Final = UpstreamReply()
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class RejectedQuery:
     """A message that is not a valid query, with the reply to send (None: no reply)."""
 
     reply: bytes | None
 
 
-def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
-    """Parse a DNS query from wire format; return a `Refusal` if it is invalid or unsupported."""
-    if refusal := _refused_by_header(message):
+def parse_query(message: bytes, *, tcp: bool) -> DnsQuery | RejectedQuery:
+    """Parse a DNS query from wire format; return a `RejectedQuery` if it is invalid or unsupported."""
+    if refusal := _check_header(message):
         return refusal
     identifier, flags = struct.unpack_from("!HH", message)
     try:
         parsed = DNSRecord.parse(message)
         (question,) = parsed.questions
-        name = _name(question.qname)
+        name = _from_dns_label(question.qname)
         option = next((rr for rr in parsed.ar if rr.rtype == QTYPE.OPT), None)
         if option is not None and option.edns_ver != 0:
-            return Refusal(_bad_version(identifier, parsed))
+            return RejectedQuery(_bad_version_reply(identifier, parsed))
     except _MALFORMED:
-        return Refusal(_bare(identifier, flags, Rcode.FORMERR))
+        return RejectedQuery(_header_only_reply(identifier, flags, Rcode.FORMERR))
     dnssec = bool(parsed.header.cd or (option is not None and option.edns_do))
-    query = Query(
+    query = DnsQuery(
         id=identifier,
         question=question,
         name=name,
         type=question.qtype,
         recursion_desired=bool(parsed.header.rd),
         edns=option is not None,
-        reply_bytes=TCP_BYTES if tcp else _udp_bytes(option),
+        reply_bytes=TCP_BYTES if tcp else _max_udp_bytes(option),
         verbatim=dnssec or question.qtype not in _COMMON_TYPES,
     )
     if question.qclass not in (_CLASS_IN, _CLASS_ANY):
-        return Refusal(build_reply(query, Answer(Rcode.REFUSED), authoritative=False))
+        return RejectedQuery(build_reply(query, DnsAnswer(Rcode.REFUSED), authoritative=False))
     return query
 
 
-def _refused_by_header(message: bytes) -> Refusal | None:
+def _check_header(message: bytes) -> RejectedQuery | None:
     if len(message) < HEADER_BYTES:
-        return Refusal(None)
+        return RejectedQuery(None)
     identifier, flags, questions, *records = struct.unpack_from("!6H", message)
     if flags & _RESPONSE:  # two servers that answer responses would never stop
-        return Refusal(None)
+        return RejectedQuery(None)
     if (flags >> 11) & 0xF != _QUERY_OPCODE:
-        return Refusal(_bare(identifier, flags, Rcode.NOTIMP))
+        return RejectedQuery(_header_only_reply(identifier, flags, Rcode.NOTIMP))
     if questions != 1 or sum(records) > _QUERY_RECORDS:
-        return Refusal(_bare(identifier, flags, Rcode.FORMERR))
+        return RejectedQuery(_header_only_reply(identifier, flags, Rcode.FORMERR))
     return None
 
 
-def _udp_bytes(option: Any) -> int:
+def _max_udp_bytes(option: Any) -> int:
     return UDP_BYTES if option is None else min(max(option.edns_len, UDP_BYTES), EDNS_BYTES)
 
 
-def _bare(identifier: int, flags: int, rcode: Rcode) -> bytes:
+def _header_only_reply(identifier: int, flags: int, rcode: Rcode) -> bytes:
     """Return a reply without sections, with the query's opcode and RD bit."""
     return struct.pack("!HHHHHH", identifier, _RESPONSE | (flags & _KEPT_FLAGS) | rcode, 0, 0, 0, 0)
 
 
-def _bad_version(identifier: int, parsed: Any) -> bytes:
+def _bad_version_reply(identifier: int, parsed: Any) -> bytes:
     header = DNSHeader(id=identifier, qr=1, rd=parsed.header.rd, ra=1)
     reply = DNSRecord(header, questions=parsed.questions)
     reply.add_ar(EDNS0(udp_len=EDNS_BYTES, ext_rcode=1))  # 16, BADVERS, has its high bits here
@@ -179,7 +179,11 @@ def _bad_version(identifier: int, parsed: Any) -> bytes:
 
 
 def build_reply(
-    query: Query, answer: Answer, *, authoritative: bool = True, extra: UpstreamReply = _NO_REPLY
+    query: DnsQuery,
+    answer: DnsAnswer,
+    *,
+    authoritative: bool = True,
+    extra: UpstreamReply = _NO_REPLY,
 ) -> bytes:
     """Write the reply to `query`; the records of `extra` follow those of `answer`.
 
@@ -187,20 +191,23 @@ def build_reply(
     the limits of DNS) makes it SERVFAIL.
     """
     try:
-        draft = _Draft(
-            header=_header(query, answer.rcode, authoritative=authoritative),
-            records=[*_resource_records(answer.records, query), *_as_asked(extra.records, query)],
+        draft = _DraftReply(
+            header=_reply_header(query, answer.rcode, authoritative=authoritative),
+            records=[
+                *_resource_records(answer.records, query),
+                *_with_query_name_case(extra.records, query),
+            ],
             authority=[*_resource_records(answer.authority, query), *extra.authority],
             additional=[*_resource_records(answer.additional, query), *extra.additional],
         )
-        return _fit(query, draft)
+        return _encode_within_limit(query, draft)
     except _MALFORMED:
         flags = 0x0100 if query.recursion_desired else 0
-        return _bare(query.id, flags, Rcode.SERVFAIL)
+        return _header_only_reply(query.id, flags, Rcode.SERVFAIL)
 
 
 @dataclass(frozen=True, slots=True)
-class _Draft:
+class _DraftReply:
     """A reply before it is cut to the size that the client accepts."""
 
     header: Any
@@ -209,7 +216,7 @@ class _Draft:
     additional: list[Any]
 
 
-def _fit(query: Query, draft: _Draft) -> bytes:
+def _encode_within_limit(query: DnsQuery, draft: _DraftReply) -> bytes:
     """Encode a DNS reply within the client's size limit.
 
     Additional records are dropped first; if answers must go too, the TC flag is set.
@@ -226,7 +233,7 @@ def _fit(query: Query, draft: _Draft) -> bytes:
     return reply
 
 
-def _header(query: Query, rcode: Rcode, *, authoritative: bool) -> Any:
+def _reply_header(query: DnsQuery, rcode: Rcode, *, authoritative: bool) -> Any:
     return DNSHeader(
         id=query.id,
         bitmap=0,
@@ -238,7 +245,7 @@ def _header(query: Query, rcode: Rcode, *, authoritative: bool) -> Any:
     )
 
 
-def _pack(query: Query, draft: _Draft) -> bytes:
+def _pack(query: DnsQuery, draft: _DraftReply) -> bytes:
     option = [EDNS0(udp_len=EDNS_BYTES)] if query.edns else []
     reply = DNSRecord(
         draft.header,
@@ -250,12 +257,12 @@ def _pack(query: Query, draft: _Draft) -> bytes:
     return bytes(reply.pack())
 
 
-def _resource_records(records: Iterable[Record], query: Query) -> list[Any]:
+def _resource_records(records: Iterable[ResourceRecord], query: DnsQuery) -> list[Any]:
     # The owner has the query's upper and lower case, which some resolvers check.
     asked = query.question.qname
     return [
         RR(
-            asked if record.name == query.name else _label(record.name),
+            asked if record.name == query.name else _to_dns_label(record.name),
             int(record.type),
             ttl=record.ttl_s,
             rdata=_rdata(record),
@@ -264,10 +271,12 @@ def _resource_records(records: Iterable[Record], query: Query) -> list[Any]:
     ]
 
 
-def _as_asked(records: Iterable[Any], query: Query) -> list[Any]:
+def _with_query_name_case(records: Iterable[Any], query: DnsQuery) -> list[Any]:
     asked = query.question.qname
     return [
-        RR(asked, rr.rtype, rr.rclass, rr.ttl, rr.rdata) if _name(rr.rname) == query.name else rr
+        RR(asked, rr.rtype, rr.rclass, rr.ttl, rr.rdata)
+        if _from_dns_label(rr.rname) == query.name
+        else rr
         for rr in records
     ]
 
@@ -275,27 +284,27 @@ def _as_asked(records: Iterable[Any], query: Query) -> list[Any]:
 _OF_NAME: Final = {2: NS, 5: CNAME, 12: PTR}
 
 
-def _rdata(record: Record) -> Any:
+def _rdata(record: ResourceRecord) -> Any:
     match record.data:
         case Srv(weight, port, target):
-            return SRV(0, weight, port, _label(target))
+            return SRV(0, weight, port, _to_dns_label(target))
         case Soa(server, mailbox, minimum_s):
             times = (1, 7200, 1800, 86400, minimum_s)  # serial; nobody transfers this zone
-            return SOA(_label(server), _label(mailbox), times)
+            return SOA(_to_dns_label(server), _to_dns_label(mailbox), times)
         case str() as text:
             return TXT(text)
         case tuple() as name:
-            return _OF_NAME[int(record.type)](_label(name))
+            return _OF_NAME[int(record.type)](_to_dns_label(name))
         case address:
             return (A if address.version == 4 else AAAA)(tuple(address.packed))
 
 
-def _name(label: Any) -> Name:
+def _from_dns_label(label: Any) -> Name:
     # Labels are bytes: latin-1 keeps every one of them apart.
     return tuple(each.lower().decode("latin-1") for each in label.label)
 
 
-def _label(name: Name) -> Any:
+def _to_dns_label(name: Name) -> Any:
     return DNSLabel([label.encode("latin-1") for label in name])
 
 
@@ -303,7 +312,7 @@ def build_query(identifier: int, name: Name, wanted: int, *, edns: bool = True) 
     """Encode a query for an upstream server; None if the name cannot be encoded."""
     try:
         header = DNSHeader(id=identifier, rd=1)
-        record = DNSRecord(header, questions=[DNSQuestion(_label(name), wanted)])
+        record = DNSRecord(header, questions=[DNSQuestion(_to_dns_label(name), wanted)])
         if edns:
             record.add_ar(EDNS0(udp_len=EDNS_BYTES))
         return bytes(record.pack())
@@ -332,7 +341,7 @@ def is_truncated(reply: bytes) -> bool:
     return bool(reply[2] & 0x02)
 
 
-def split_addresses(query: Query, reply: bytes) -> tuple[bytes, bytes, bytes] | None:
+def split_addresses(query: DnsQuery, reply: bytes) -> tuple[bytes, bytes, bytes] | None:
     """Split an encoded A or AAAA reply into (head, address records, tail), for rotation.
 
     Return None for other query types, and for a truncated or empty reply.
@@ -359,13 +368,13 @@ def same_question(query: bytes, reply: bytes) -> bool:
     if not questions:
         return is_truncated(reply) or flags & 0xF not in (Rcode.NOERROR, Rcode.NXDOMAIN)
     try:
-        return questions == 1 and _question(query) == _question(reply)
+        return questions == 1 and _parse_question(query) == _parse_question(reply)
     except _MALFORMED:
         return False
 
 
-def _question(message: bytes) -> tuple[Name, int, int]:
+def _parse_question(message: bytes) -> tuple[Name, int, int]:
     buffer = DNSBuffer(message)
     buffer.offset = HEADER_BYTES
     question = DNSQuestion.parse(buffer)
-    return _name(question.qname), question.qtype, question.qclass
+    return _from_dns_label(question.qname), question.qtype, question.qclass

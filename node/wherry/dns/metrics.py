@@ -6,7 +6,7 @@ from typing import Final
 from prometheus_client import Counter, Gauge, Histogram
 
 from wherry.dns.address import Server, format_server
-from wherry.dns.answer import Rcode, Type
+from wherry.dns.answer import Rcode, RecordType
 
 _SERVER: Final = ("dns://:53", ".")
 """CoreDNS' server and zone with kubeadm's Corefile."""
@@ -14,7 +14,7 @@ _OF_DNS: Final = ("server", "zone")
 _OF_CACHE: Final = ("server", "zones")
 _SECONDS: Final = tuple(0.00025 * 2**n for n in range(16))
 _BYTES: Final = (0, 100, 200, 300, 400, 511, 1023, 2047, 4095, 8291, 16e3, 32e3, 48e3, 64e3)
-_TYPES: Final = {int(each): each.name for each in Type} | {15: "MX", 65: "HTTPS"}
+_TYPES: Final = {int(each): each.name for each in RecordType} | {15: "MX", 65: "HTTPS"}
 _RCODES: Final = {int(each): each.name for each in Rcode}
 
 _REQUESTS = Counter("coredns_dns_requests", "Queries.", (*_OF_DNS, "proto", "family", "type"))
@@ -42,17 +42,17 @@ UPSTREAMS_DOWN = Counter("coredns_forward_healthcheck_broken", "Times that no up
 RELOAD_FAILED = Counter("coredns_reload_failed", "Invalid versions of the ConfigMap.")
 
 
-def answered(wanted: int, reply: bytes, took_s: float, *, tcp: bool) -> None:
+def record_query(wanted: int, reply: bytes, took_s: float, *, tcp: bool) -> None:
     """Record a DNS query of type `wanted` and its reply in the `coredns_dns_*` metrics."""
     proto = "tcp" if tcp else "udp"
-    requests, responses, size = _series(proto, _TYPES.get(wanted, "other"), _rcode(reply))
+    requests, responses, size = _labeled_metrics(proto, _TYPES.get(wanted, "other"), _rcode(reply))
     requests.inc()
     responses.inc()
     size.observe(len(reply))
     _DURATION.observe(took_s)
 
 
-def forwarded(server: Server, reply: bytes, took_s: float) -> None:
+def record_forward(server: Server, reply: bytes, took_s: float) -> None:
     """Record an upstream server's response time in `coredns_proxy_request_duration_seconds`."""
     _FORWARDED.labels("forward", format_server(server), _rcode(reply)).observe(took_s)
 
@@ -62,7 +62,7 @@ def _rcode(reply: bytes) -> str:
 
 
 @functools.cache  # `labels` takes longer than a prepared reply
-def _series(proto: str, wanted: str, rcode: str) -> tuple[Counter, Counter, Histogram]:
+def _labeled_metrics(proto: str, wanted: str, rcode: str) -> tuple[Counter, Counter, Histogram]:
     return (
         _REQUESTS.labels(*_SERVER, proto, "1", wanted),
         _RESPONSES.labels(*_SERVER, rcode),

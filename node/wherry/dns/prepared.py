@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.dns.answer import Name
-from wherry.dns.message import UDP_BYTES, Query, split_addresses
+from wherry.dns.message import UDP_BYTES, DnsQuery, split_addresses
 from wherry.dns.zone import Key
 
 MAX_REPLIES: Final = 20_000
 
 
 @dataclass(slots=True)
-class Prepared:
+class PreparedReply:
     """An encoded DNS reply without its id, split so that its addresses can be rotated.
 
     `records` holds the address records, of `record_bytes` each.
@@ -38,16 +38,16 @@ class PreparedReplies:
 
     def __init__(self, domain: Name) -> None:
         self._services = ("svc", *domain)
-        self._replies: dict[bytes, Prepared] = {}
+        self._replies: dict[bytes, PreparedReply] = {}
         self._queries: dict[Key | None, list[bytes]] = {}
         """The cached queries, by the Service that their reply depends on; under None those that
         may depend on any."""
 
-    def get(self, message: bytes) -> Prepared | None:
+    def get(self, message: bytes) -> PreparedReply | None:
         """Return the cached reply to the query `message`, whatever its id, or None."""
         return self._replies.get(message[2:])
 
-    def put(self, message: bytes, query: Query, reply: bytes, records: int) -> None:
+    def put(self, message: bytes, query: DnsQuery, reply: bytes, records: int) -> None:
         """Cache the encoded `reply` to `message`; `records` is the number of its answers.
 
         A reply with several answers is cached only if they are addresses that can be rotated.
@@ -55,10 +55,12 @@ class PreparedReplies:
         if len(message) > UDP_BYTES:
             return
         if records < 2:
-            prepared = Prepared(query.type, reply[2:])
+            prepared = PreparedReply(query.type, reply[2:])
         elif parts := split_addresses(query, reply):
             head, addresses, tail = parts
-            prepared = Prepared(query.type, head[2:], addresses, tail, len(addresses) // records)
+            prepared = PreparedReply(
+                query.type, head[2:], addresses, tail, len(addresses) // records
+            )
         else:
             return
         if len(self._replies) >= MAX_REPLIES:
@@ -66,7 +68,7 @@ class PreparedReplies:
         self._replies[message[2:]] = prepared
         self._queries.setdefault(self._service_of(query.name), []).append(message[2:])
 
-    def forget(self, service: Key) -> None:
+    def invalidate_service(self, service: Key) -> None:
         """Drop the replies that a change of this Service may outdate."""
         for key in (service, None):
             for query in self._queries.pop(key, ()):

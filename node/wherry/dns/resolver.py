@@ -16,11 +16,11 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
 from wherry.dns import metrics
 from wherry.dns.address import Server
-from wherry.dns.answer import Answer, Domain, Name, Rcode, answer
-from wherry.dns.cache import Cache, Question
-from wherry.dns.message import Query, Refusal, build_reply, parse_query
+from wherry.dns.answer import ClusterDomain, DnsAnswer, Name, Rcode, answer
+from wherry.dns.cache import Question, UpstreamCache
+from wherry.dns.message import DnsQuery, RejectedQuery, build_reply, parse_query
 from wherry.dns.prepared import PreparedReplies
-from wherry.dns.settings import Route, Settings
+from wherry.dns.settings import DnsSettings, QueryRoute
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import Key, ServiceRecord, Zone
 
@@ -36,14 +36,20 @@ class Resolver:
     """
 
     def __init__(
-        self, domain: Domain, upstream: Upstream, cache: Cache, *, clock: Clock, rng: Random
+        self,
+        domain: ClusterDomain,
+        upstream: Upstream,
+        cache: UpstreamCache,
+        *,
+        clock: Clock,
+        rng: Random,
     ) -> None:
         self._domain = domain
         self._upstream = upstream
         self._cache = cache
         self._clock = clock
         self._rng = rng
-        self._settings = Settings()
+        self._settings = DnsSettings()
         self._prepared = PreparedReplies(domain.name)
         self._zone = Zone()
         self.loaded = False
@@ -53,91 +59,91 @@ class Resolver:
         self._zone, self.loaded = Zone(records), True
         self._prepared.clear()
 
-    def change(self, key: Key, record: ServiceRecord | None) -> None:
+    def set_service_record(self, key: Key, record: ServiceRecord | None) -> None:
         """Replace the record of a Service; None removes it."""
         if record is None:
             self._zone.remove(key)
         else:
             self._zone.put(record)
-        self._prepared.forget(key)
+        self._prepared.invalidate_service(key)
 
     def records(self) -> list[ServiceRecord]:
         """Return the records of all Services in the zone, sorted."""
         return self._zone.records()
 
-    def configure(self, settings: Settings) -> None:
+    def configure(self, settings: DnsSettings) -> None:
         """Apply new settings from the ConfigMaps kube-dns and coredns-custom."""
         self._settings = settings
         self._prepared.clear()
 
-    def at_once(self, message: bytes) -> bytes | None:
+    def cached_reply(self, message: bytes) -> bytes | None:
         """Return the cached reply to the UDP query `message`; None if it must be resolved."""
         began_s = self._clock.monotonic()
         prepared = self._prepared.get(message)
         if prepared is None:
             return None
         reply = prepared.reply_to(message)
-        metrics.answered(prepared.type, reply, self._clock.monotonic() - began_s, tcp=False)
+        metrics.record_query(prepared.type, reply, self._clock.monotonic() - began_s, tcp=False)
         return reply
 
     async def handle(self, message: bytes, *, tcp: bool) -> bytes | None:
         """Return the reply to a DNS message; None if no reply is to be sent."""
-        if not tcp and (prepared := self.at_once(message)):
+        if not tcp and (prepared := self.cached_reply(message)):
             return prepared
         began_s = self._clock.monotonic()
         query = parse_query(message, tcp=tcp)
-        if isinstance(query, Refusal):
+        if isinstance(query, RejectedQuery):
             wanted, reply = 0, query.reply
         else:
-            wanted, reply = query.type, await self._reply(query, message, tcp=tcp)
+            wanted, reply = query.type, await self._resolve_query(query, message, tcp=tcp)
         if reply is not None:
-            metrics.answered(wanted, reply, self._clock.monotonic() - began_s, tcp=tcp)
+            metrics.record_query(wanted, reply, self._clock.monotonic() - began_s, tcp=tcp)
         return reply
 
-    async def _reply(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
+    async def _resolve_query(self, query: DnsQuery, message: bytes, *, tcp: bool) -> bytes:
         route = self._settings.route(query.name, query.type)
         if route.name != query.name:
             query = replace(query, name=route.name, verbatim=False)
-        found = self._answer_here(route, query.type)
+        found = self._answer_locally(route, query.type)
         if found is None:
             return await self._forward(query, message, route.servers or (), tcp=tcp)
         if found.chase is not None:
-            return await self._follow(query, found, tcp=tcp)
+            return await self._follow_cname(query, found, tcp=tcp)
         reply = build_reply(query, found)
         if not tcp:
             self._prepared.put(message, query, reply, len(found.records))
         return reply
 
-    def _answer_here(self, route: Route, wanted: int) -> Answer | None:
+    def _answer_locally(self, route: QueryRoute, wanted: int) -> DnsAnswer | None:
         """Answer from the settings or the cluster's zone; None if the query must go upstream."""
-        found = route.answer or self._ask_zone(route.name, wanted)
-        return Answer(Rcode.SERVFAIL) if found is None and route.servers is None else found
+        found = route.answer or self._answer_from_zone(route.name, wanted)
+        return DnsAnswer(Rcode.SERVFAIL) if found is None and route.servers is None else found
 
-    def _ask_zone(self, name: Name, wanted: int) -> Answer | None:
+    def _answer_from_zone(self, name: Name, wanted: int) -> DnsAnswer | None:
         found = answer(name, wanted, self._zone, self._domain)
         if found is None:
             return None
         if not self.loaded:
-            return Answer(Rcode.SERVFAIL)
+            return DnsAnswer(Rcode.SERVFAIL)
         records = list(found.records)
         self._rng.shuffle(records)  # most clients use only the first address
         return replace(found, records=tuple(records))
 
     async def _forward(
-        self, query: Query, message: bytes, servers: tuple[Server, ...], *, tcp: bool
+        self, query: DnsQuery, message: bytes, servers: tuple[Server, ...], *, tcp: bool
     ) -> bytes:
         if not servers and not self._upstream.available:
-            return build_reply(query, Answer(Rcode.REFUSED), authoritative=False)
+            return build_reply(query, DnsAnswer(Rcode.REFUSED), authoritative=False)
         if not query.verbatim:
             outside = await self._cache.resolve(Question(query.name, query.type, servers), tcp=tcp)
-            return build_reply(query, Answer(outside.rcode), authoritative=False, extra=outside)
+            return build_reply(query, DnsAnswer(outside.rcode), authoritative=False, extra=outside)
         try:
             return await self._upstream.exchange(message, tcp=tcp, servers=servers)
         except UnavailableError as error:
             log.debug("%r: %s", ".".join(query.name), error)
-            return build_reply(query, Answer(Rcode.SERVFAIL), authoritative=False)
+            return build_reply(query, DnsAnswer(Rcode.SERVFAIL), authoritative=False)
 
-    async def _follow(self, query: Query, found: Answer, *, tcp: bool) -> bytes:
+    async def _follow_cname(self, query: DnsQuery, found: DnsAnswer, *, tcp: bool) -> bytes:
         """Resolve the target of a CNAME: clients expect its address in the same reply."""
         for _ in range(_CHAIN):
             if found.chase is None:
@@ -146,10 +152,10 @@ class Resolver:
             if route.name != found.chase:  # the alias must name the owner of the next records
                 *before, alias = found.records
                 found = replace(found, records=(*before, replace(alias, data=route.name)))
-            step = self._answer_here(route, query.type)
+            step = self._answer_locally(route, query.type)
             if step is None:
                 question = Question(route.name, query.type, route.servers or ())
                 outside = await self._cache.resolve(question, tcp=tcp)
-                return build_reply(query, Answer(outside.rcode, found.records), extra=outside)
+                return build_reply(query, DnsAnswer(outside.rcode, found.records), extra=outside)
             found = replace(step, records=(*found.records, *step.records))
-        return build_reply(query, Answer(Rcode.SERVFAIL, found.records))
+        return build_reply(query, DnsAnswer(Rcode.SERVFAIL, found.records))

@@ -18,14 +18,14 @@ import msgspec
 
 from wherry.api.families import IpAddress
 from wherry.dns.address import Server, format_server, parse_address, parse_server
-from wherry.dns.answer import Answer, Name, name_of
-from wherry.dns.block import HOSTS_TTL_S, Block, Hosts, address_answer, hosts_answer
+from wherry.dns.answer import DnsAnswer, Name, split_labels
+from wherry.dns.block import HOSTS_TTL_S, Hosts, ServerBlock, address_answer, hosts_answer
 
 _DOMAIN: Final = re.compile(r"(?=.{1,254}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class QueryRoute:
     """How the DNS settings handle a query: the rewritten name, and an answer or servers.
 
     Attributes:
@@ -36,12 +36,12 @@ class Route:
     """
 
     name: Name
-    answer: Answer | None = None
+    answer: DnsAnswer | None = None
     servers: tuple[Server, ...] | None = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class DnsSettings:
     """The DNS settings from the ConfigMaps kube-dns and coredns-custom.
 
     `servers` and `blocks` are keyed by domain, where the root `()` stands for all other names.
@@ -50,26 +50,28 @@ class Settings:
     servers: Mapping[Name, tuple[Server, ...]] = field(default_factory=dict)
     rewrites: Mapping[Name, Name | IpAddress] = field(default_factory=dict)
     hosts: Hosts = field(default_factory=dict)
-    blocks: Mapping[Name, Block] = field(default_factory=dict)
+    blocks: Mapping[Name, ServerBlock] = field(default_factory=dict)
 
-    def route(self, name: Name, wanted: int) -> Route:
+    def route(self, name: Name, wanted: int) -> QueryRoute:
         """Apply hosts, rewrites and stub domains to a query for `name` of the type `wanted`."""
         if found := hosts_answer(self.hosts, name, wanted):
-            return Route(name, found)
-        target = self._rewritten(name)
+            return QueryRoute(name, found)
+        target = self._apply_rewrites(name)
         if not isinstance(target, tuple):
-            return Route(name, address_answer(name, wanted, [target], HOSTS_TTL_S))
-        block = next((self.blocks[d] for d in _domains(target) if d in self.blocks), None)
+            return QueryRoute(name, address_answer(name, wanted, [target], HOSTS_TTL_S))
+        block = next((self.blocks[d] for d in _enclosing_domains(target) if d in self.blocks), None)
         if block is not None:
-            target = block.rewritten(target)
+            target = block.apply_rewrites(target)
         found = hosts_answer(self.hosts, target, wanted)
         if found is None and block is not None:
             found = block.answer(target, wanted)
-        stub = next((self.servers[d] for d in _domains(target) if d and d in self.servers), ())
-        servers = stub or (block.servers_of(target) if block else ())
-        return Route(target, found, self.servers.get((), ()) if servers == () else servers)
+        stub = next(
+            (self.servers[d] for d in _enclosing_domains(target) if d and d in self.servers), ()
+        )
+        servers = stub or (block.forward_servers(target) if block else ())
+        return QueryRoute(target, found, self.servers.get((), ()) if servers == () else servers)
 
-    def _rewritten(self, name: Name) -> Name | IpAddress:
+    def _apply_rewrites(self, name: Name) -> Name | IpAddress:
         if name in self.rewrites:
             return self.rewrites[name]
         for at in range(1, len(name)):
@@ -80,12 +82,12 @@ class Settings:
         return name
 
 
-def _domains(name: Name) -> list[Name]:
+def _enclosing_domains(name: Name) -> list[Name]:
     """Return the name and all domains above it, the longest first."""
     return [name[at:] for at in range(len(name) + 1)]
 
 
-def parse_settings(data: Mapping[str, str], zone: Name, own: Collection[Server]) -> Settings:
+def parse_settings(data: Mapping[str, str], zone: Name, own: Collection[Server]) -> DnsSettings:
     """Parse the data of the ConfigMap kube-dns.
 
     `zone` is the cluster domain and `own` this server's addresses; neither may be forwarded to.
@@ -93,17 +95,19 @@ def parse_settings(data: Mapping[str, str], zone: Name, own: Collection[Server])
     Raises:
         ValueError: the message begins with the key that is wrong.
     """
-    settings = Settings()
+    settings = DnsSettings()
     for key, value in data.items():
         if text := value.removeprefix("\ufeff").strip():
             try:
-                settings = _with_key(settings, key, text, zone, own)
+                settings = _apply_config_key(settings, key, text, zone, own)
             except (ValueError, msgspec.DecodeError) as error:
                 raise ValueError(f"{key}: {error}") from error
     return settings
 
 
-def _with_key(old: Settings, key: str, text: str, zone: Name, own: Collection[Server]) -> Settings:
+def _apply_config_key(
+    old: DnsSettings, key: str, text: str, zone: Name, own: Collection[Server]
+) -> DnsSettings:
     servers = dict(old.servers)
     match key:
         case "stubDomains":
@@ -112,12 +116,12 @@ def _with_key(old: Settings, key: str, text: str, zone: Name, own: Collection[Se
                     raise ValueError(f"{domain!r} is in the cluster's own domain")
                 if not given:
                     raise ValueError(f"{domain!r} has no server")
-                servers[parse_name(domain)] = _servers(given, own)
+                servers[parse_name(domain)] = _parse_servers(given, own)
         case "upstreamNameservers":
-            servers[()] = _servers(msgspec.json.decode(text, type=list[str]), own)
+            servers[()] = _parse_servers(msgspec.json.decode(text, type=list[str]), own)
         case "rewrites":
             pairs = msgspec.json.decode(text, type=dict[str, str]).items()
-            return replace(old, rewrites=dict(_rewrite(*pair) for pair in pairs))
+            return replace(old, rewrites=dict(_parse_rewrite(*pair) for pair in pairs))
         case "hosts":
             hosts: Hosts = {}
             for line in text.splitlines():
@@ -150,15 +154,15 @@ def parse_name(text: str, *, wildcard: bool = False) -> Name:
     """
     if not _DOMAIN.fullmatch(text.removeprefix("*.") if wildcard else text):
         raise ValueError(f"{text!r} is not a domain name")
-    return name_of(text)
+    return split_labels(text)
 
 
-def _rewrite(source: str, target: str) -> tuple[Name, Name | IpAddress]:
+def _parse_rewrite(source: str, target: str) -> tuple[Name, Name | IpAddress]:
     to = parse_address(target) or parse_name(target, wildcard=source.startswith("*."))
     return parse_name(source, wildcard=True), to
 
 
-def _servers(given: Iterable[str], own: Collection[Server]) -> tuple[Server, ...]:
+def _parse_servers(given: Iterable[str], own: Collection[Server]) -> tuple[Server, ...]:
     servers = tuple(map(parse_server, given))
     for server in servers:
         if server in own:

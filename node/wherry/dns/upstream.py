@@ -77,11 +77,13 @@ class SocketUpstream:
             raise UnavailableError("too many queries wait for these servers")
         self._open[chosen] += 1
         try:
-            return await self._ask_in_turn(chosen, message, tcp=tcp)
+            return await self._query_in_turn(chosen, message, tcp=tcp)
         finally:
             self._open[chosen] -= 1
 
-    async def _ask_in_turn(self, servers: Sequence[Server], message: bytes, *, tcp: bool) -> bytes:
+    async def _query_in_turn(
+        self, servers: Sequence[Server], message: bytes, *, tcp: bool
+    ) -> bytes:
         sent = struct.pack("!H", self._rng.getrandbits(16)) + message[2:]
         problem: Exception | None = None
         loop = asyncio.get_running_loop()
@@ -90,19 +92,19 @@ class SocketUpstream:
             began_s = loop.time()
             try:
                 async with asyncio.timeout(self._timeout_s):
-                    ask = self._ask_tcp if tcp else self._ask_udp
+                    ask = self._query_tcp if tcp else self._query_udp
                     reply = await ask(server, sent)
             except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
                 problem = error
                 self._silent_until_s[server] = loop.time() + _SILENT_S
             else:
                 self._silent_until_s.pop(server, None)
-                metrics.forwarded(server, reply, loop.time() - began_s)
+                metrics.record_forward(server, reply, loop.time() - began_s)
                 return message[:2] + reply[2:]
         metrics.UPSTREAMS_DOWN.inc()
         raise UnavailableError(f"no upstream server answered: {problem!r}") from problem
 
-    async def _ask_udp(self, server: Server, message: bytes) -> bytes:
+    async def _query_udp(self, server: Server, message: bytes) -> bytes:
         loop = asyncio.get_running_loop()
         with await self._host.call(_socket, server, socket.SOCK_DGRAM) as asking:
             await loop.sock_connect(asking, server)
@@ -112,7 +114,7 @@ class SocketUpstream:
                 if same_question(message, reply):
                     return reply
 
-    async def _ask_tcp(self, server: Server, message: bytes) -> bytes:
+    async def _query_tcp(self, server: Server, message: bytes) -> bytes:
         loop = asyncio.get_running_loop()
         asking = await self._host.call(_socket, server, socket.SOCK_STREAM)
         try:
@@ -138,7 +140,7 @@ def _socket(server: Server, kind: int) -> socket.socket:
     return made
 
 
-class Servers:
+class UpstreamServers:
     """The upstream servers: those of `--upstream`, else those of the host's resolv.conf.
 
     Args:
@@ -159,20 +161,20 @@ class Servers:
         self._listening = listening
         self._warn = warn
         self._text: str | None = None
-        self._servers = without_loops(given, listening, warn)
+        self._servers = without_own_addresses(given, listening, warn)
 
     def __call__(self) -> Sequence[Server]:
         """Return the upstream servers in order, following changes of resolv.conf."""
         if self._read is not None and (text := self._read()) != self._text:
             self._text = text
             found = [(address, 53) for address in name_servers(text) if parse_address(address)]
-            self._servers = without_loops(found, self._listening, self._warn)
+            self._servers = without_own_addresses(found, self._listening, self._warn)
             if not self._servers:
                 self._warn("no upstream server: only names of the cluster can be answered")
         return self._servers
 
 
-def without_loops(
+def without_own_addresses(
     servers: Iterable[Server], listening: Iterable[Server], warn: Callable[[str], None]
 ) -> list[Server]:
     """Leave out this process' own addresses, to which it would forward queries in a loop."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from wherry.api.objects import Endpoint, EndpointSlice, Service
 from wherry.api.objects.service import IMPORT_LABEL, derived_name
-from wherry.dns.address import dashed, parse_address
+from wherry.dns.address import parse_address, to_dashed_label
 
 Key = tuple[str, str]
 """Namespace and name of a Service."""
@@ -70,7 +70,7 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
     spec, meta = service.spec, service.metadata
     if spec.type == "ExternalName":
         return ServiceRecord(meta.namespace, meta.name, external_name=spec.external_name)
-    addresses = _valid([spec.cluster_ip, *spec.cluster_ips])
+    addresses = _valid_ips([spec.cluster_ip, *spec.cluster_ips])
     imported = meta.labels.get(IMPORT_LABEL, "")
     if imported and meta.name == derived_name(imported):
         slices = ()  # the pods have their names, and PTR records, from the exported Service
@@ -83,11 +83,11 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
         cluster_ip=next((each for each in addresses if ":" not in each), ""),
         cluster_ipv6=next((each for each in addresses if ":" in each), ""),
         ports=tuple(PortRecord(p.name, p.protocol.lower(), p.port) for p in spec.ports),
-        endpoints=tuple(sorted(_endpoints(slices), key=lambda e: (e.address, e.label))),
+        endpoints=tuple(sorted(_ready_endpoints(slices), key=lambda e: (e.address, e.label))),
     )
 
 
-def _endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
+def _ready_endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
     """Yield the ready endpoints of `slices`, merging the ports of one that is in several."""
     ports: dict[tuple[str, str], list[PortRecord]] = {}
     for one in slices:
@@ -100,17 +100,19 @@ def _endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
         ]
         for endpoint in one.endpoints:
             if endpoint.conditions.ready is not False:
-                for address in _valid(endpoint.addresses):
-                    ports.setdefault((address, _label(endpoint, address)), []).extend(its_ports)
+                for address in _valid_ips(endpoint.addresses):
+                    ports.setdefault((address, _endpoint_label(endpoint, address)), []).extend(
+                        its_ports
+                    )
     for (address, label), found in ports.items():
         yield EndpointRecord(address, label, tuple(dict.fromkeys(found)))
 
 
-def _label(endpoint: Endpoint, address: str) -> str:
-    return (endpoint.hostname or dashed(address)).lower()
+def _endpoint_label(endpoint: Endpoint, address: str) -> str:
+    return (endpoint.hostname or to_dashed_label(address)).lower()
 
 
-def _valid(texts: Iterable[str]) -> list[str]:
+def _valid_ips(texts: Iterable[str]) -> list[str]:
     """Return those `texts` that are IP addresses, in canonical form."""
     return [str(address) for text in texts if (address := parse_address(text))]
 

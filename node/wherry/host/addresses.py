@@ -27,7 +27,7 @@ def addresses(route: Any, version: int) -> list[tuple[int, IPv4Interface | IPv6I
     ]
 
 
-def ipv6_beside(ipv4: str) -> str:
+def ipv6_of_same_interface(ipv4: str) -> str:
     """Return the first IPv6 address of the interface that has `ipv4`, "" if there is none."""
     with IPRoute() as route:
         interfaces = {index for index, address in addresses(route, 4) if str(address.ip) == ipv4}

@@ -7,7 +7,7 @@ from wherry.host.thread import HostError
 from wherry.process.files import atomic_write
 
 
-class File(Protocol):
+class AtomicFile(Protocol):
     """One file that is read and replaced as a whole."""
 
     def load(self) -> bytes | None:
@@ -24,7 +24,7 @@ class File(Protocol):
 
 
 class MemoryFile:
-    """A `File` that is kept in memory, for tests and simulations."""
+    """A `AtomicFile` that is kept in memory, for tests and simulations."""
 
     def __init__(self, data: bytes | None = None) -> None:
         self.data = data

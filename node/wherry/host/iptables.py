@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from wherry.host.ruleset import Chain, Rule, RuleSet, diff, parse_save, target
+from wherry.host.ruleset import Chain, Rule, RuleSet, diff, jump_target, parse_save
 from wherry.host.thread import HostError, HostThread
 
 BUILTIN = {
@@ -43,7 +43,7 @@ class Iptables(Protocol):
         ...
 
 
-async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> None:
+async def ensure_chains(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> None:
     """Bring a few iptables chains to the `desired` state, writing only the difference.
 
     Whole tables are read only if a chain must be created or removed. `owned` lists the name
@@ -52,7 +52,7 @@ async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]
     actual = None
     with suppress(HostError):
         found = await iptables.read([*BUILTIN_CHAINS, *desired.chains])
-        used = (Chain(c.table, target(rule)) for c, rules in found.items() for rule in rules)
+        used = (Chain(c.table, jump_target(rule)) for c, rules in found.items() for rule in rules)
         if all(chain in found for chain in used if chain.name.startswith(owned)):
             actual = found
     for text in diff(desired, actual or await iptables.save(), owned=owned):

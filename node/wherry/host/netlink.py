@@ -34,7 +34,7 @@ _NAME_AT = 36
 class HostEvents(Protocol):
     """Notifies about changes of the host's network."""
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait until the host's links, addresses or routes change; changes may be coalesced."""
         ...
 
@@ -46,10 +46,10 @@ class NetlinkEvents:
         self._host = host
         self._socket: socket.socket | None = None
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait for a link, address or route change; queued changes together count as one."""
         if self._socket is None:
-            self._socket = await self._host.call(_open)
+            self._socket = await self._host.call(_open_netlink_socket)
         loop = asyncio.get_running_loop()
         try:
             while True:
@@ -80,7 +80,7 @@ def _is_irrelevant(message: bytes) -> bool:
     return kind in _RTM_LINK and message.startswith((b"veth", b"cni0\0"), _NAME_AT)
 
 
-def _open() -> socket.socket:
+def _open_netlink_socket() -> socket.socket:
     kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     opened = socket.socket(socket.AF_NETLINK, kind, 0)
     opened.bind((0, _RTMGRP_LINK | _RTMGRP_IPV4_IFADDR | _RTMGRP_IPV4_ROUTE | _RTMGRP_IPV6_IFADDR))

@@ -46,6 +46,6 @@ class NftCommand:
             raise
 
 
-def removal(table: str) -> str:
+def delete_table_script(table: str) -> str:
     """Return the script that deletes a table, whether it exists or not."""
     return f"add table {table}\ndelete table {table}\n"

@@ -51,7 +51,7 @@ class PolicyRequest(msgspec.Struct, frozen=True):
     in_use: frozenset[str] = frozenset()
 
 
-def identity(
+def build_pod_identity(
     meta: ObjectMeta, node: str, addresses: Iterable[str], ports: Iterable[ContainerPort]
 ) -> PodIdentity:
     """Build a pod's `PodIdentity` for NetworkPolicies; only the named `ports` are kept."""

@@ -22,7 +22,7 @@ class Program:
         self._stdin = cast("asyncio.StreamWriter", process.stdin)
         self._stdout = cast("asyncio.StreamReader", process.stdout)
 
-    async def feed(self, data: bytes) -> None:
+    async def write_stdin(self, data: bytes) -> None:
         """Write to the program's input; the data is dropped if the program has ended."""
         if not self._stdin.is_closing():
             with contextlib.suppress(ConnectionError):
@@ -55,7 +55,9 @@ class Program:
 
 
 @contextlib.asynccontextmanager
-async def running(*command: str, env: Mapping[str, str] | None = None) -> AsyncIterator[Program]:
+async def run_program(
+    *command: str, env: Mapping[str, str] | None = None
+) -> AsyncIterator[Program]:
     """Run `command` for the duration of the block; kill its process group on exit.
 
     `env` is added to the caller's environment.
@@ -95,8 +97,8 @@ async def output_of(
         UnavailableError: the program failed, or took too long.
     """
     try:
-        async with asyncio.timeout(timeout_s), running(*command, env=env) as program:
-            await program.feed(given)
+        async with asyncio.timeout(timeout_s), run_program(*command, env=env) as program:
+            await program.write_stdin(given)
             return await program.finish()
     except TimeoutError as error:
         raise UnavailableError(f"{command[0]} did not finish within {timeout_s:g} s") from error

@@ -33,10 +33,10 @@ class ResolvConf:
     def read(self) -> str:
         """Return the text of the resolv.conf that applies; "" if there is no such file."""
         if self._path is not None:
-            return _text(self._path)
-        text = _text(self._etc)
+            return _read_or_empty(self._path)
+        text = _read_or_empty(self._etc)
         if only_loopback(name_servers(text)):
-            behind = _text(self._resolved)
+            behind = _read_or_empty(self._resolved)
             return behind if name_servers(behind) else text
         return text
 
@@ -52,7 +52,7 @@ def only_loopback(servers: Sequence[str]) -> bool:
     return bool(servers) and all(map(_is_loopback, servers))
 
 
-def _text(path: Path) -> str:
+def _read_or_empty(path: Path) -> str:
     try:
         return path.read_text()
     except OSError:

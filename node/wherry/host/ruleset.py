@@ -72,7 +72,7 @@ def parse_save(text: str) -> dict[Chain, list[Rule]]:
     return saved
 
 
-def target(rule: Rule) -> str:
+def jump_target(rule: Rule) -> str:
     """Return the `-j` target of an iptables rule; "" if it has none."""
     _, found, rest = f" {rule}".rpartition(" -j ")
     return rest.partition(" ")[0] if found else ""
@@ -101,20 +101,20 @@ def diff(
         for chain, rules in desired.chains.items()
         if chain not in actual or tuple(actual[chain]) != rules
     ]
-    depth = _depths({chain: desired.chains[chain] for chain in changed})
+    depth = _jump_depths({chain: desired.chains[chain] for chain in changed})
     changed.sort(key=lambda chain: (depth[chain], chain))
-    depth = _depths({chain: actual[chain] for chain in stale})
+    depth = _jump_depths({chain: actual[chain] for chain in stale})
     stale.sort(key=lambda chain: (-depth[chain], chain))
-    *parts, last = list(_parts(changed, chains_per_input)) or [()]
-    inputs = [_format(part, desired.chains, ()) for part in parts]
+    *parts, last = list(_batched(changed, chains_per_input)) or [()]
+    inputs = [_format_restore_input(part, desired.chains, ()) for part in parts]
     # Together, because the kernel validates the whole table for each input that adds a jump.
     if (jumps := list(_jump_lines(desired.jumps, actual))) or last:
-        inputs.append(_format(last, desired.chains, jumps))
-    if old := [(c.table, f"-D {c.name} {r}") for c, r in _old_jumps(desired, actual, owned)]:
-        inputs.append(_format((), {}, old))
+        inputs.append(_format_restore_input(last, desired.chains, jumps))
+    if old := [(c.table, f"-D {c.name} {r}") for c, r in _stale_jumps(desired, actual, owned)]:
+        inputs.append(_format_restore_input((), {}, old))
     inputs.extend(
-        _format(part, {}, [(c.table, f"-X {c.name}") for c in part])
-        for part in _parts(stale, chains_per_input)
+        _format_restore_input(part, {}, [(c.table, f"-X {c.name}") for c in part])
+        for part in _batched(stale, chains_per_input)
     )
     return inputs
 
@@ -128,7 +128,7 @@ def _jump_lines(jumps: Iterable[Jump], actual: Saved) -> Iterator[tuple[str, str
             yield jump.chain.table, f"-D {jump.chain.name} {jump.rule}"
 
 
-def _old_jumps(
+def _stale_jumps(
     desired: RuleSet, actual: Saved, owned: tuple[str, ...]
 ) -> Iterator[tuple[Chain, Rule]]:
     """Yield the rules in foreign chains that jump to `owned` chains and are not `desired`."""
@@ -136,18 +136,18 @@ def _old_jumps(
     for chain, rules in actual.items():
         if not chain.name.startswith(owned) and chain not in desired.chains:
             for rule in rules:
-                if target(rule).startswith(owned) and (chain, rule) not in wanted:
+                if jump_target(rule).startswith(owned) and (chain, rule) not in wanted:
                     yield chain, rule
 
 
-def _depths(chains: Saved) -> dict[Chain, int]:
+def _jump_depths(chains: Saved) -> dict[Chain, int]:
     """Return the longest path of jumps from each iptables chain; 0 if it jumps to no other."""
     depth: dict[Chain, int] = {}
 
     def visit(chain: Chain) -> int:
         if chain not in depth:
             depth[chain] = 0  # also ends the walk in a loop, which iptables refuses anyway
-            below = (Chain(chain.table, name) for name in set(map(target, chains[chain])))
+            below = (Chain(chain.table, name) for name in set(map(jump_target, chains[chain])))
             depth[chain] = max((visit(b) + 1 for b in below if b in chains), default=0)
         return depth[chain]
 
@@ -156,13 +156,13 @@ def _depths(chains: Saved) -> dict[Chain, int]:
     return depth
 
 
-def _parts(chains: Sequence[Chain], size: int) -> Iterator[tuple[Chain, ...]]:
+def _batched(chains: Sequence[Chain], size: int) -> Iterator[tuple[Chain, ...]]:
     remaining = iter(chains)
     while part := tuple(islice(remaining, size)):
         yield part
 
 
-def _format(
+def _format_restore_input(
     chains: Sequence[Chain],
     rules: Mapping[Chain, Sequence[Rule]],
     lines: Sequence[tuple[str, str]],

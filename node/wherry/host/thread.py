@@ -33,7 +33,7 @@ class HostThread:
     """Runs functions, one at a time, in the network namespace `netns` ("" for our own)."""
 
     def __init__(self, netns: str = "") -> None:
-        enter = (lambda: _enter(netns)) if netns else None
+        enter = (lambda: _enter_netns(netns)) if netns else None
         self._executor = ThreadPoolExecutor(1, "host", initializer=enter)
 
     async def call(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
@@ -62,7 +62,7 @@ class HostThread:
         self._executor.shutdown()
 
 
-def _enter(netns: str) -> None:
+def _enter_netns(netns: str) -> None:
     from pyroute2.netns import setns  # 10 MB, which the agent has no use for
 
     setns(netns)

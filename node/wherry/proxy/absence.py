@@ -14,20 +14,20 @@ A proxy that has just started knows of no earlier endpoints, so all others left 
 from collections.abc import Iterable
 from typing import Final
 
-from wherry.proxy.portal import Backend
+from wherry.proxy.portal import ServiceBackend
 
 ABSENT_S: Final = 12.0
 
 
-class Absences:
+class ApiServerAbsences:
     """The endpoints of the Service `kubernetes`, and when the former ones left."""
 
     def __init__(self) -> None:
-        self.present: frozenset[Backend] = frozenset()
+        self.present: frozenset[ServiceBackend] = frozenset()
         self._since = 0.0  # when the Service last went from no endpoints to some
-        self._left: dict[Backend, float] = {}
+        self._left: dict[ServiceBackend, float] = {}
 
-    def note(self, endpoints: Iterable[Backend], now: float) -> None:
+    def record_endpoints(self, endpoints: Iterable[ServiceBackend], now: float) -> None:
         """Record the endpoints that the rules have from `now` on."""
         before, self.present = self.present, frozenset(endpoints)
         if not before:
@@ -35,7 +35,7 @@ class Absences:
         recent = {each: left for each, left in self._left.items() if now < left + ABSENT_S}
         self._left = recent | dict.fromkeys(before - self.present, now)
 
-    def is_overdue(self, server: Backend, now: float) -> bool:
+    def is_overdue(self, server: ServiceBackend, now: float) -> bool:
         """Tell whether an API server has been absent for `ABSENT_S`, while another was present."""
         left = max(self._since, self._left.get(server, self._since))
         return bool(self.present) and server not in self.present and now >= left + ABSENT_S

@@ -32,7 +32,7 @@ def parse_addresses(texts: Iterable[str], family: str) -> tuple[str, ...]:
     return tuple(sorted({parse_address(text, family) for text in texts} - {""}))
 
 
-def parse_limit(ranges: Iterable[str], family: str) -> tuple[str, ...] | None:
+def parse_source_ranges(ranges: Iterable[str], family: str) -> tuple[str, ...] | None:
     """Return the valid CIDRs of `family` in `ranges`, sorted; None if a /0 allows everything."""
     found = set()
     for text in ranges:

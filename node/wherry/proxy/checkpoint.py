@@ -7,14 +7,14 @@ from contextlib import suppress
 
 import msgspec
 
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
-from wherry.proxy.portal import Portal
+from wherry.proxy.portal import ServicePortal
 
 log = logging.getLogger(__name__)
 
 
-class LastKnown(msgspec.Struct):
+class CheckpointData(msgspec.Struct):
     """The proxy's checkpoint: the Node's addresses, Service ports and ServiceCIDR ranges.
 
     `portals`, the Service ports with their endpoints, are keyed by IP family and Service.
@@ -22,7 +22,7 @@ class LastKnown(msgspec.Struct):
     """
 
     node_addresses: list[str]
-    portals: dict[str, dict[str, list[Portal]]]
+    portals: dict[str, dict[str, list[ServicePortal]]]
     service_cidrs: list[str] = []
     checked: bool = False
 
@@ -30,22 +30,22 @@ class LastKnown(msgspec.Struct):
 class Checkpoint:
     """The last known Services on disk; `known` is None until it was read or updated."""
 
-    def __init__(self, file: File) -> None:
-        self.known: LastKnown | None = None
+    def __init__(self, file: AtomicFile) -> None:
+        self.known: CheckpointData | None = None
         self._file = file
         self._failed = False
 
-    def recall(self) -> None:
+    def load_checkpoint(self) -> None:
         """Load the checkpoint file into `known`; an unreadable file counts as missing."""
         if raw := self._file.load():
             try:
-                self.known = msgspec.json.decode(raw, type=LastKnown)
+                self.known = msgspec.json.decode(raw, type=CheckpointData)
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 log.warning("the last known Services cannot be read: %s", error)
 
     async def update(
         self,
-        changes: Mapping[str, Mapping[str, list[Portal]]],
+        changes: Mapping[str, Mapping[str, list[ServicePortal]]],
         node_addresses: list[str],
         service_cidrs: Sequence[str] = (),
     ) -> None:
@@ -53,8 +53,8 @@ class Checkpoint:
 
         `changes` is keyed by IP family and Service; a deleted Service has an empty list.
         """
-        before = self.known or LastKnown([], {})
-        self.known = LastKnown(node_addresses, {}, list(service_cidrs), checked=True)
+        before = self.known or CheckpointData([], {})
+        self.known = CheckpointData(node_addresses, {}, list(service_cidrs), checked=True)
         for family, changed in changes.items():
             merged = {**before.portals.get(family, {}), **changed}
             self.known.portals[family] = {key: found for key, found in merged.items() if found}

@@ -12,24 +12,24 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from wherry.proxy.portal import Portal
+from wherry.proxy.portal import ServicePortal
 
 Ports = Collection[tuple[str, int]]
 
 
-def may_capture(portal: Portal, ports: Ports) -> bool:
+def may_shadow_cluster_port(portal: ServicePortal, ports: Ports) -> bool:
     """Tell whether a Service port has external IPs, and is one of the cluster's own `ports`."""
     return bool(portal.external_ips) and (portal.protocol.upper(), portal.port) in ports
 
 
-def without_captures(
-    portal: Portal, ports: Ports, hosts: Collection[str] | None, dns: Collection[str]
-) -> Portal:
+def without_shadowing_ips(
+    portal: ServicePortal, ports: Ports, hosts: Collection[str] | None, dns: Collection[str]
+) -> ServicePortal:
     """Return the Service port without external IPs at which the cluster itself listens.
 
     `hosts` are the addresses of masters and nodes, None if they are not known.
     """
     kept = tuple(address for address in portal.external_ips if address not in dns)
-    if may_capture(portal, ports):
+    if may_shadow_cluster_port(portal, ports):
         kept = () if hosts is None else tuple(address for address in kept if address not in hosts)
     return portal if kept == portal.external_ips else replace(portal, external_ips=kept)

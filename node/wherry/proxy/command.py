@@ -14,19 +14,19 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import family_of, parse_ranges
 from wherry.host.file import DiskFile
 from wherry.host.netlink import NetlinkEvents
-from wherry.host.nft import NftCommand, removal
+from wherry.host.nft import NftCommand, delete_table_script
 from wherry.host.thread import HostError, HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.health import Health
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.limits import ConntrackLimits
-from wherry.proxy.link_switch import follow_switch
-from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes, remove_rules
+from wherry.proxy.link_switch import run_gateway_while_enabled
+from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes, remove_rules
 from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.policy.component import enforce_policies
 from wherry.proxy.policy.enforcer import PolicyConfig
@@ -43,7 +43,7 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
     Click calls this before it checks for missing required flags.
     """
 
-    async def main(_runtime: Runtime) -> None:
+    async def main(_runtime: ProcessRuntime) -> None:
         from wherry.proxy.link.wireguard import remove_all  # a proxy without links never loads it
 
         with closing(HostThread()) as host:
@@ -52,7 +52,7 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
                 for mode in PROGRAMS:
                     await remove_rules(host, mode)
                 if shutil.which("nft"):
-                    await NftCommand(host).apply(removal(POLICY_TABLE))
+                    await NftCommand(host).apply(delete_table_script(POLICY_TABLE))
                 await NetlinkNodeHost(host).cleanup()
             except HostError as error:
                 raise ConfigError(f"--cleanup: {error}") from error
@@ -62,7 +62,7 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class ProxyFlags:
     """The flags of `wherry proxy`."""
 
     client: ClientFlags
@@ -117,11 +117,11 @@ class Flags:
 
 
 @process_command("proxy", health_port=_HEALTH_PORT)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: ProxyFlags) -> None:
     """Make Services reachable from this node, and enforce NetworkPolicies."""
 
-    async def main(runtime: Runtime) -> None:
-        config, mode = _config(flags), flags.proxy_mode
+    async def main(runtime: ProcessRuntime) -> None:
+        config, mode = _config_from_flags(flags), flags.proxy_mode
         if mode == "nftables" and shutil.which(PROGRAMS[mode]) is None:
             raise ConfigError("--proxy-mode nftables needs the program nft: install nftables")
         variant = "" if flags.iptables == "auto" else flags.iptables
@@ -131,7 +131,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         proxy = Proxy(
             config,
             api,
-            proxiers(host, mode, map(family_of, config.service_cidrs), variant),
+            create_proxiers(host, mode, map(family_of, config.service_cidrs), variant),
             NetlinkConntrack(host),
             NetlinkNodeHost(host, flags.iface, flags.limits),
             events,
@@ -139,7 +139,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             runtime.clock,
             runtime.rng,
         )
-        runtime.health.add_check("rules", proxy.not_ready)
+        runtime.health.add_check("rules", proxy.not_ready_reason)
         runtime.health.pages["/healthz"] = proxy.healthz
         runtime.health.pages["/proxyMode"] = lambda: (200, "text/plain", mode.encode())
         policy = PolicyConfig(config.node, config.cluster_dns, config.resync_s)
@@ -154,7 +154,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 if not flags.rehearsal:
                     node, pods, rng = config.node, config.cluster_cidrs[0], runtime.rng
                     tasks.create_task(announce(node, state, proxy, clock), name="balancer")
-                    links = follow_switch(proxy.services, node, pods, state, api, clock, rng)
+                    links = run_gateway_while_enabled(
+                        proxy.services, node, pods, state, api, clock, rng
+                    )
                     tasks.create_task(links, name="links")
                 await proxy.synced.wait()  # until then the rules of another mode serve
                 await remove_other_modes(host, mode)
@@ -173,20 +175,20 @@ async def _serve_status(health: Health) -> None:
             await asyncio.Event().wait()
 
 
-def _config(flags: Flags) -> ProxyConfig:
+def _config_from_flags(flags: ProxyFlags) -> ProxyConfig:
     iptables = flags.proxy_mode == "iptables"
     return ProxyConfig(
         node=flags.node_name,
         cluster_cidrs=tuple(map(str, parse_ranges(flags.cluster_cidr, "--cluster-cidr"))),
         service_cidrs=tuple(map(str, parse_ranges(flags.service_cidr, "--service-cidr"))),
-        cluster_dns=frozenset(map(_dns_address, filter(None, flags.cluster_dns))),
+        cluster_dns=frozenset(map(_parse_dns_address, filter(None, flags.cluster_dns))),
         node_port_addresses=_node_port_addresses(flags) or (() if iptables else (PRIMARY,)),
         localnet=flags.route_localnet and iptables,
         resync_s=flags.resync,
     )
 
 
-def _node_port_addresses(flags: Flags) -> tuple[str, ...]:
+def _node_port_addresses(flags: ProxyFlags) -> tuple[str, ...]:
     given = tuple(" ".join(flags.nodeport_addresses).replace(",", " ").split())
     try:
         return given if given == (PRIMARY,) else tuple(str(ip_network(text)) for text in given)
@@ -194,7 +196,7 @@ def _node_port_addresses(flags: Flags) -> tuple[str, ...]:
         raise ConfigError(f"--nodeport-addresses: {error}; give ranges, or {PRIMARY}") from error
 
 
-def _dns_address(text: str) -> str:
+def _parse_dns_address(text: str) -> str:
     try:
         return str(ip_address(text))
     except ValueError as error:

@@ -6,14 +6,14 @@ from ipaddress import ip_address, ip_network
 from typing import Final
 
 from wherry.api.families import IPV4, family_of
-from wherry.proxy.address import parse_limit
+from wherry.proxy.address import parse_source_ranges
 
 PRIMARY: Final = "primary"
 """In `--nodeport-addresses`: the addresses of the Node object."""
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class RuleSettings:
     """The settings, besides Services, from which the proxy's rules for one IP family are made.
 
     Attributes:
@@ -37,14 +37,14 @@ class Facts:
         return (self.service_cidr, *self.further_cidrs)
 
     @property
-    def ipv4(self) -> bool:
+    def is_ipv4(self) -> bool:
         """Tell whether the family is IPv4."""
         return family_of(self.service_cidr) == IPV4
 
     @property
-    def loopback(self) -> str:
+    def loopback_cidr(self) -> str:
         """Return the family's loopback range."""
-        return "127.0.0.0/8" if self.ipv4 else "::1/128"
+        return "127.0.0.0/8" if self.is_ipv4 else "::1/128"
 
     def node_port_addresses(self, local: Iterable[str]) -> frozenset[str]:
         """Return those of the host's addresses, `local`, on which NodePorts answer."""
@@ -78,18 +78,18 @@ class ProxyConfig:
     resync_s: float = 30.0
     settle_s: float = 0.1
 
-    def facts(
+    def rule_settings(
         self, family: str, node_addresses: Iterable[str], cidrs_known: Iterable[str] = ()
-    ) -> Facts:
+    ) -> RuleSettings:
         """Return the proxy's rule settings for one IP `family`.
 
         `node_addresses` are those of the Node object, and `cidrs_known` the ranges of the
         ServiceCIDRs.
         """
         if PRIMARY in self.node_port_addresses:
-            ranges = parse_limit(node_addresses, family)
+            ranges = parse_source_ranges(node_addresses, family)
         else:
-            ranges = parse_limit(self.node_port_addresses, family) or None
+            ranges = parse_source_ranges(self.node_port_addresses, family) or None
         localnet = self.localnet and family == IPV4
         if ranges is not None:
             outer = tuple(cidr for cidr in ranges if not ip_network(cidr).is_loopback)
@@ -100,4 +100,4 @@ class ProxyConfig:
             for cidrs in (self.cluster_cidrs, self.service_cidrs)
         )
         further = {cidr for cidr in cidrs_known if family_of(cidr) == family} - {services}
-        return Facts(pods, localnet, services, ranges, tuple(sorted(further)))
+        return RuleSettings(pods, localnet, services, ranges, tuple(sorted(further)))

@@ -45,11 +45,11 @@ class Conntrack(Protocol):
         """Delete the conntrack entries `flows`; an entry that is already gone is no error."""
         ...
 
-    async def established(self, port: int, family: str) -> list[Flow]:
+    async def list_established(self, port: int, family: str) -> list[Flow]:
         """Return the established TCP connections whose clients have dialled `port`."""
         ...
 
-    async def reset(self, flows: Iterable[Flow]) -> None:
+    async def reset_connections(self, flows: Iterable[Flow]) -> None:
         """End established TCP connections to a Service, also idle ones, if it has other endpoints."""
         ...
 
@@ -62,28 +62,28 @@ class NetlinkConntrack:
 
     async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
         """Return all UDP conntrack entries, or for `protocol` `tcp` the unanswered ones."""
-        return await self._host.call(_guarded, _dump, family, protocol)
+        return await self._host.call(_with_conntrack_socket, _dump, family, protocol)
 
     async def delete(self, flows: Iterable[Flow]) -> None:
         """Delete the conntrack entries `flows`, one netlink request each."""
         for family, group in groupby(flows, lambda flow: family_of(flow.source)):
-            await self._host.call(_guarded, _delete, family, tuple(group))
+            await self._host.call(_with_conntrack_socket, _delete, family, tuple(group))
 
-    async def established(self, port: int, family: str) -> list[Flow]:
+    async def list_established(self, port: int, family: str) -> list[Flow]:
         """Return the established TCP connections whose clients have dialled `port`."""
-        return await self._host.call(_guarded, _established, family, port)
+        return await self._host.call(_with_conntrack_socket, _dump_established, family, port)
 
-    async def reset(self, flows: Iterable[Flow]) -> None:
+    async def reset_connections(self, flows: Iterable[Flow]) -> None:
         """Delete each connection's entry, and make its client send a segment.
 
         The rules lead that segment to a present endpoint, which does not know the connection and
         resets it.
         """
         for family, group in groupby(flows, lambda flow: family_of(flow.source)):
-            await self._host.call(_guarded, _reset, family, tuple(group))
+            await self._host.call(_with_conntrack_socket, _reset, family, tuple(group))
 
 
-def _guarded(function: Any, family: str, *args: Any) -> Any:
+def _with_conntrack_socket(function: Any, family: str, *args: Any) -> Any:
     try:
         with NFCTSocket(ADDRESS_FAMILIES[family]) as table:
             return function(table, ADDRESS_FAMILIES[family], *args)
@@ -102,11 +102,11 @@ def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
     entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
     if protocol == "tcp":  # Linux before 5.15 does not filter by status
         entries = [e for e in entries if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
-    found = (_flow(entry, protocol) for entry in entries)
+    found = (_entry_to_flow(entry, protocol) for entry in entries)
     return [flow for flow in found if flow is not None]
 
 
-def _established(table: Any, family: int, port: int) -> list[Flow]:
+def _dump_established(table: Any, family: int, port: int) -> list[Flow]:
     flags = FILTER_FLAG_CTA_PROTO_NUM | FILTER_FLAG_CTA_PROTO_DST_PORT
     request = nfct_msg.create_from(
         tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS["tcp"], dport=port),
@@ -114,7 +114,11 @@ def _established(table: Any, family: int, port: int) -> list[Flow]:
     )
     entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
     state = ("CTA_PROTOINFO", "CTA_PROTOINFO_TCP", "CTA_PROTOINFO_TCP_STATE")
-    found = (_flow(entry, "tcp") for entry in entries if entry.get_nested(*state) == _ESTABLISHED)
+    found = (
+        _entry_to_flow(entry, "tcp")
+        for entry in entries
+        if entry.get_nested(*state) == _ESTABLISHED
+    )
     return [flow for flow in found if flow is not None and flow.destination_port == port]
 
 
@@ -126,17 +130,17 @@ def _reset(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
                 raw.sendto(syn_ack(flow), socket.MSG_DONTWAIT, (flow.source, 0))
 
 
-def _flow(entry: Any, protocol: str) -> Flow | None:
+def _entry_to_flow(entry: Any, protocol: str) -> Flow | None:
     """Convert a netlink conntrack entry to a `Flow`; None if it is not of `protocol`."""
     asked, answer = (
-        _tuple(entry, name, protocol) for name in ("CTA_TUPLE_ORIG", "CTA_TUPLE_REPLY")
+        _parse_tuple(entry, name, protocol) for name in ("CTA_TUPLE_ORIG", "CTA_TUPLE_REPLY")
     )
     if asked is None or answer is None:
         return None
     return Flow(protocol, *asked, answer[0], answer[1])
 
 
-def _tuple(entry: Any, name: str, protocol: str) -> tuple[str, int, str, int] | None:
+def _parse_tuple(entry: Any, name: str, protocol: str) -> tuple[str, int, str, int] | None:
     """Return (source, port, destination, port) of a conntrack entry's tuple `name`.
 
     Return None if the entry is not of `protocol`.

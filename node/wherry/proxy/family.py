@@ -5,12 +5,12 @@ from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 from itertools import chain
 
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 from wherry.proxy.conflicts import without_conflicts
 from wherry.proxy.conntrack import PROTOCOLS, Conntrack
-from wherry.proxy.lost_masters import SERVICE, LostMasters
+from wherry.proxy.lost_masters import SERVICE, LostMasterDisconnector
 from wherry.proxy.node_host import NodeHost
-from wherry.proxy.portal import Portal
+from wherry.proxy.portal import ServicePortal
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.stale import stale_flows
 
@@ -29,19 +29,23 @@ class FamilyRules:
         proxier: Proxier,
         conntrack: Conntrack,
         host: NodeHost,
-        lost_masters: LostMasters,
+        lost_masters: LostMasterDisconnector,
     ) -> None:
         self.family = family
         self.lost_masters = lost_masters
         self._proxier = proxier
         self._conntrack = conntrack
         self._host = host
-        self._by_service: dict[str, Sequence[Portal]] = {}
-        self._applied: set[Portal] = set()
-        self._facts: Facts | None = None  # None while the state of the host is unknown
+        self._by_service: dict[str, Sequence[ServicePortal]] = {}
+        self._applied: set[ServicePortal] = set()
+        self._facts: RuleSettings | None = None  # None while the state of the host is unknown
 
     async def apply(
-        self, changed: Mapping[str, Sequence[Portal]], facts: Facts, *, resync: bool = False
+        self,
+        changed: Mapping[str, Sequence[ServicePortal]],
+        facts: RuleSettings,
+        *,
+        resync: bool = False,
     ) -> None:
         """Update the rules for the `changed` Services; a deleted Service has no ports.
 
@@ -64,12 +68,16 @@ class FamilyRules:
             await self._proxier.update(old, new, facts)
         for protocol in PROTOCOLS:
             if not known or any(portal.protocol == protocol for portal in (*old, *new)):
-                await self._forget_stale(protocol, portals, old, facts)
+                await self._delete_stale_conntrack(protocol, portals, old, facts)
         self._applied, self._facts = desired, facts
-        self.lost_masters.note(self._by_service.get(SERVICE, ()))
+        self.lost_masters.record_ports(self._by_service.get(SERVICE, ()))
 
-    async def _forget_stale(
-        self, protocol: str, portals: Sequence[Portal], old: Sequence[Portal], facts: Facts
+    async def _delete_stale_conntrack(
+        self,
+        protocol: str,
+        portals: Sequence[ServicePortal],
+        old: Sequence[ServicePortal],
+        facts: RuleSettings,
     ) -> None:
         """Delete connection tracking entries to lost endpoints, after the rules were changed."""
         flows = await self._conntrack.read(protocol, self.family)

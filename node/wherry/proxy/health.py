@@ -83,13 +83,15 @@ class HealthServers:
                     servers[where] = tasks.create_task(self._serve(*where), name="proxy-health")
 
     async def _serve(self, address: str, port: int) -> None:
-        async def answer(_request: Request) -> Response:
+        async def handle_request(_request: Request) -> Response:
             check = self._checks.get((address, port))
-            return self._answer(check) if check is not None else Response(503, close=True)
+            return self._health_response(check) if check is not None else Response(503, close=True)
 
         level = logging.WARNING
         while True:
-            server = HttpServer(answer, host=address, port=port, clock=self._clock, limits=_LIMITS)
+            server = HttpServer(
+                handle_request, host=address, port=port, clock=self._clock, limits=_LIMITS
+            )
             try:
                 await server.run()
             except* ConfigError as errors:
@@ -97,7 +99,7 @@ class HealthServers:
                 level = logging.DEBUG
             await asyncio.sleep(_RETRY_S)
 
-    def _answer(self, check: HealthCheck) -> Response:
+    def _health_response(self, check: HealthCheck) -> Response:
         healthy = self._healthy()
         body = {
             "service": {"namespace": check.namespace, "name": check.name},

@@ -23,7 +23,7 @@ CHECKPOINT: Final = "links.json"
 _RETRY_S: Final = 5.0
 
 
-async def follow_switch(
+async def run_gateway_while_enabled(
     services: Informer[Service],
     node: str,
     pod_cidr: str,
@@ -38,29 +38,29 @@ async def follow_switch(
     """
     checkpoint, flipped = state_dir / CHECKPOINT, asyncio.Event()
 
-    def changed(old: Any, new: Any) -> None:
+    def on_service_change(old: Any, new: Any) -> None:
         if (new or old).metadata.key == SWITCH:
             flipped.set()
 
-    async def until(*, on: bool) -> None:
+    async def wait_for_switch(*, on: bool) -> None:
         await services.synced.wait()
         while (SWITCH in services.items) != on:
             flipped.clear()
             await flipped.wait()
 
-    services.add_listener(changed)
+    services.add_listener(on_service_change)
     while True:
         if not checkpoint.exists():
-            await until(on=True)
-        from wherry.proxy.link.gateway import hold_links, leave_links
+            await wait_for_switch(on=True)
+        from wherry.proxy.link.gateway import remove_link_gateway, run_link_gateway
 
         async with asyncio.TaskGroup() as tasks:
-            holding = hold_links(node, pod_cidr, checkpoint, api, clock, rng)
+            holding = run_link_gateway(node, pod_cidr, checkpoint, api, clock, rng)
             task = tasks.create_task(holding, name="link-gateway")
-            await until(on=False)
+            await wait_for_switch(on=False)
             task.cancel()
         try:
-            await leave_links(checkpoint)
+            await remove_link_gateway(checkpoint)
         except HostError as error:
             log.warning("the tunnels to linked clusters are not removed: %s", error)
             await asyncio.sleep(_RETRY_S)

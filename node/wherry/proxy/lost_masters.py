@@ -20,11 +20,11 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
 from wherry.api.families import family_of
 from wherry.host.thread import HostError
-from wherry.http.client import Connection, exchange
+from wherry.http.client import ClientConnection, send_request
 from wherry.pki.server_trust import insecure_context
-from wherry.proxy.absence import Absences
+from wherry.proxy.absence import ApiServerAbsences
 from wherry.proxy.conntrack import Conntrack
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 from wherry.proxy.stale import Flow
 
 log = logging.getLogger(__name__)
@@ -33,26 +33,26 @@ _PROBE_S: Final = 2.0
 _AGAIN_S: Final = 3.0
 _ANSWERS: Final = (HTTPStatus.OK, HTTPStatus.UNAUTHORIZED)
 """An API server with `--anonymous-auth=false` does not tell the proxy whether it is ready."""
-Probe = Callable[[Backend], Awaitable[int | None]]
+Probe = Callable[[ServiceBackend], Awaitable[int | None]]
 
 
-class LostMasters:
+class LostMasterDisconnector:
     """Ends the connections to lost API servers, for the Service's address of one IP family."""
 
     def __init__(self, conntrack: Conntrack, probe: Probe, clock: Clock) -> None:
         self._conntrack = conntrack
         self._probe = probe
         self._clock = clock
-        self._absences = Absences()
-        self._portals: Sequence[Portal] = ()
+        self._absences = ApiServerAbsences()
+        self._portals: Sequence[ServicePortal] = ()
         self._changed = asyncio.Event()
 
-    def note(self, portals: Sequence[Portal]) -> None:
+    def record_ports(self, portals: Sequence[ServicePortal]) -> None:
         """Record the Service's ports, once the rules for them are in the kernel."""
         if portals != self._portals:
             self._portals = portals
             endpoints = (each for portal in portals for each in portal.cluster)
-            self._absences.note(endpoints, self._clock.monotonic())
+            self._absences.record_endpoints(endpoints, self._clock.monotonic())
             self._changed.set()
 
     async def run(self) -> None:
@@ -69,18 +69,18 @@ class LostMasters:
                 continue
             checked_at, again_at = now, now + _AGAIN_S
             try:
-                if await self._end_lost():
+                if await self._reset_lost_connections():
                     again_at = math.inf
             except HostError as error:
                 log.warning("connections to lost API servers not closed: %s", error)
 
-    async def _end_lost(self) -> bool:
+    async def _reset_lost_connections(self) -> bool:
         """End the connections to lost API servers; return whether none to an overdue one is left."""
-        flows: dict[Backend, list[Flow]] = {}
+        flows: dict[ServiceBackend, list[Flow]] = {}
         for portal in self._portals:
             family = family_of(portal.cluster_ip)
-            for flow in await self._conntrack.established(portal.port, family):
-                server = Backend(flow.answered_by, flow.answered_port)
+            for flow in await self._conntrack.list_established(portal.port, family):
+                server = ServiceBackend(flow.answered_by, flow.answered_port)
                 if flow.destination == portal.cluster_ip and self._is_overdue(server):
                     flows.setdefault(server, []).append(flow)
         if not flows:
@@ -92,25 +92,27 @@ class LostMasters:
         lost = [each for each in flows if status[each] != HTTPStatus.OK and self._is_overdue(each)]
         for server in lost:
             log.warning("API server %s is lost: closing %d connections", server, len(flows[server]))
-            await self._conntrack.reset(flows[server])
+            await self._conntrack.reset_connections(flows[server])
         return len(lost) == len(flows)
 
-    def _is_overdue(self, server: Backend) -> bool:
+    def _is_overdue(self, server: ServiceBackend) -> bool:
         return self._absences.is_overdue(server, self._clock.monotonic())
 
 
-async def readyz(server: Backend) -> int | None:
+async def probe_readyz(server: ServiceBackend) -> int | None:
     """Return the status code of an API server's `/readyz`; None if it does not answer in time."""
     with suppress(OSError, TimeoutError, UnavailableError):
         async with asyncio.timeout(_PROBE_S):
-            connection = Connection(*await asyncio.open_connection(*server, ssl=_unverified()))
-            answer = await exchange(connection, "GET", "/readyz", [("Host", str(server))])
+            connection = ClientConnection(
+                *await asyncio.open_connection(*server, ssl=_insecure_tls_context())
+            )
+            answer = await send_request(connection, "GET", "/readyz", [("Host", str(server))])
             connection.writer.transport.abort()
             return answer.status
     return None
 
 
 @cache
-def _unverified() -> ssl.SSLContext:
+def _insecure_tls_context() -> ssl.SSLContext:
     """Return a context that accepts any certificate: the probe sends no credentials."""
     return insecure_context()

@@ -21,7 +21,7 @@ PROGRAMS: Final = {"iptables": "iptables", "nftables": "nft"}
 """Each mode, and the program that it needs."""
 
 
-def proxiers(
+def create_proxiers(
     host: HostThread, mode: str = "iptables", families: Iterable[str] = (IPV4,), variant: str = ""
 ) -> dict[str, Proxier]:
     """Return a `Proxier` of `mode` for each IP family.
@@ -41,8 +41,8 @@ async def remove_rules(host: HostThread, mode: str) -> None:
     """
     if shutil.which(PROGRAMS[mode]) is None:
         return
-    for family, variant in await host.call(_in_use, mode):
-        if await proxiers(host, mode, [family], variant)[family].cleanup():
+    for family, variant in await host.call(_variants_in_use, mode):
+        if await create_proxiers(host, mode, [family], variant)[family].cleanup():
             log.info("removed the %s rules of mode %s", family, mode)
             if (mode, family) == ("iptables", IPV4):  # KUBE-FIREWALL made it safe
                 await host.write_sysctl(ROUTE_LOCALNET, "0")
@@ -57,7 +57,7 @@ async def remove_other_modes(host: HostThread, mode: str) -> None:
             log.warning("rules of mode %s may be left: %s", other, error)
 
 
-def _in_use(mode: str) -> list[tuple[str, str]]:
+def _variants_in_use(mode: str) -> list[tuple[str, str]]:
     """Return the (IP family, iptables variant) pairs that may hold rules of `mode`.
 
     Legacy tables are detected in /proc, because asking iptables-legacy would create them.

@@ -50,7 +50,7 @@ class NodeHost(Protocol):
         """
         ...
 
-    async def tune(self, *, localnet: bool) -> None:
+    async def tune_sysctls(self, *, localnet: bool) -> None:
         """Set the conntrack sysctls, and `route_localnet` if `localnet`.
 
         Call this after the rules are written: they load conntrack, and guard 127.0.0.1.
@@ -86,7 +86,7 @@ class NetlinkNodeHost:
         await self._try_sysctl(f"net/bridge/bridge-nf-call-{tables}", 1, loss)
         await self._host.call(_with_route, _ensure_service_routes, service_cidrs, self._interface)
 
-    async def tune(self, *, localnet: bool) -> None:
+    async def tune_sysctls(self, *, localnet: bool) -> None:
         """Set the conntrack sysctls, and `route_localnet` if `localnet`.
 
         Only the machine's first network namespace may size the conntrack table.
@@ -135,7 +135,7 @@ def _local_addresses(route: Any, family: str) -> frozenset[str]:
     return frozenset(a.get_attr("IFA_LOCAL") or a.get_attr("IFA_ADDRESS") for a in found)
 
 
-def _routes(route: Any, family: str) -> tuple[list[tuple[str, int]], list[str]]:
+def _list_routes(route: Any, family: str) -> tuple[list[tuple[str, int]], list[str]]:
     """Return the proxy's routes as (destination, ifindex), and all other destinations."""
     ours, others = [], []
     everywhere = "0.0.0.0" if family == IPV4 else "::"  # noqa: S104  a route, not a listener
@@ -153,10 +153,10 @@ def _change_route(route: Any, command: str, dst: str, link: int) -> None:
 
 
 def _ensure_service_routes(route: Any, service_cidrs: Sequence[str], interface: str) -> None:
-    ours, others = _routes(route, family_of(service_cidrs[0]))
+    ours, others = _list_routes(route, family_of(service_cidrs[0]))
     routed = [ip_network(dst) for dst in others]
     wanted = [
-        (str(cidr), _underlay(route, interface))
+        (str(cidr), _underlay_ifindex(route, interface))
         for cidr in map(ip_network, service_cidrs)
         if not any(cidr[0] in dst and cidr[-1] in dst for dst in routed)
     ]
@@ -170,11 +170,11 @@ def _ensure_service_routes(route: Any, service_cidrs: Sequence[str], interface: 
 
 def _remove_service_routes(route: Any) -> None:
     for family in ADDRESS_FAMILIES:
-        for dst, link in _routes(route, family)[0]:
+        for dst, link in _list_routes(route, family)[0]:
             _change_route(route, "del", dst, link)
 
 
-def _underlay(route: Any, interface: str) -> int:
+def _underlay_ifindex(route: Any, interface: str) -> int:
     """Return the index of the link to the other hosts."""
     addressed = {
         a["index"] for a in route.get_addr(family=socket.AF_INET) if a["scope"] == _SCOPE_UNIVERSE

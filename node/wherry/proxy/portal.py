@@ -21,7 +21,7 @@ import msgspec
 from wherry.api.families import IPV4
 from wherry.api.objects import Endpoint, EndpointHints, EndpointSlice, Service, ServicePort
 from wherry.api.objects.service import SERVICE_NAME_LABEL
-from wherry.proxy.address import parse_address, parse_addresses, parse_limit
+from wherry.proxy.address import parse_address, parse_addresses, parse_source_ranges
 
 PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
 _SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
@@ -30,7 +30,7 @@ MAX_ENDPOINTS = 50_000
 """The most endpoints of all ports of a Service that get rules. With more, each port uses some."""
 
 
-class Backend(NamedTuple):
+class ServiceBackend(NamedTuple):
     """A Service endpoint: an address and port that a connection may be sent to."""
 
     address: str
@@ -41,7 +41,7 @@ class Backend(NamedTuple):
         return f"{host}:{self.port}"
 
 
-class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
+class ServicePortal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
     """A Service port in one IP family: what both proxy modes render.
 
     Attributes:
@@ -75,9 +75,9 @@ class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
     affinity_s: int = 0
     internal_local: bool = False
     external_local: bool = False
-    cluster: tuple[Backend, ...] = ()
-    local: tuple[Backend, ...] = ()
-    far: tuple[Backend, ...] = ()
+    cluster: tuple[ServiceBackend, ...] = ()
+    local: tuple[ServiceBackend, ...] = ()
+    far: tuple[ServiceBackend, ...] = ()
     hairpins: tuple[str, ...] = ()
 
     @property
@@ -86,50 +86,52 @@ class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
         return self.name, self.protocol
 
     @property
-    def outer_ips(self) -> tuple[str, ...]:
+    def external_and_lb_ips(self) -> tuple[str, ...]:
         """Return the Service port's external IPs and load balancer IPs."""
         return self.external_ips + self.balancer_ips
 
     @property
-    def external(self) -> bool:
+    def is_external(self) -> bool:
         """Tell whether the Service port can be reached from outside of the cluster."""
         return bool(self.node_port or self.external_ips or self.balancer_ips)
 
     @property
-    def inner(self) -> tuple[Backend, ...]:
+    def internal_endpoints(self) -> tuple[ServiceBackend, ...]:
         """Return the endpoints behind the cluster IP."""
         return self.local if self.internal_local else self.cluster
 
     @property
-    def outer(self) -> tuple[Backend, ...]:
+    def external_endpoints(self) -> tuple[ServiceBackend, ...]:
         """Return the endpoints for clients outside of the cluster."""
         return self.local if self.external_local else self.cluster
 
     @property
-    def uses_cluster(self) -> bool:
+    def uses_cluster_endpoints(self) -> bool:
         """Tell whether any traffic goes to the endpoints of the traffic policy Cluster."""
-        return bool(self.cluster) and (self.external or not self.internal_local)
+        return bool(self.cluster) and (self.is_external or not self.internal_local)
 
     @property
-    def uses_local(self) -> bool:
+    def uses_local_endpoints(self) -> bool:
         """Tell whether any traffic goes to the endpoints of the traffic policy Local."""
-        return bool(self.local) and (self.internal_local or (self.external and self.external_local))
+        return bool(self.local) and (
+            self.internal_local or (self.is_external and self.external_local)
+        )
 
 
-def service_of(one: EndpointSlice) -> str:
+def slice_service_key(one: EndpointSlice) -> str:
     """Return `namespace/name` of the slice's Service."""
     return f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"
 
 
-def portals(
+def build_service_ports(
     service: Service,
     slices: Iterable[EndpointSlice],
     *,
     node: str,
     zone: str = "",
     family: str = IPV4,
-) -> list[Portal]:
-    """Return a `Portal` for each port of a Service, with its endpoints as seen from `node`.
+) -> list[ServicePortal]:
+    """Return a `ServicePortal` for each port of a Service, with its endpoints as seen from `node`.
 
     The list is empty if the Service has no cluster IP of `family`.
     """
@@ -139,17 +141,17 @@ def portals(
         return []
     slices = [one for one in slices if one.address_type == family and not one.metadata.deleting]
     balanced = spec.type == "LoadBalancer"
-    targets = _targets(slices)
+    targets = _slices_by_port(slices)
     external_ips = parse_addresses(spec.external_ips, family)
     source_ranges = _source_ranges(service, family) if balanced else None
-    balancers = _balancers(service) if balanced else []
+    balancers = _load_balancer_ingresses(service) if balanced else []
     for port in spec.ports:
         endpoints = _endpoints(targets.get((port.name, port.protocol), ()))
         if len(endpoints) > (most := max(1, MAX_ENDPOINTS // len(spec.ports))):
-            endpoints = _fewer(endpoints, most, node)
-        everybody = _choose(endpoints)
-        near = _near({b: endpoints[b].hints for b in everybody}, node, zone)
-        portal = Portal(
+            endpoints = _limit_endpoints(endpoints, most, node)
+        everybody = _usable_backends(endpoints)
+        near = _filter_by_topology_hints({b: endpoints[b].hints for b in everybody}, node, zone)
+        portal = ServicePortal(
             name=service.metadata.key + (f":{port.name}" if port.name else ""),
             protocol=port.protocol.lower(),
             cluster_ip=cluster_ips[0],
@@ -163,7 +165,7 @@ def portals(
             internal_local=spec.internal_traffic_policy == "Local",
             external_local=spec.external_traffic_policy == "Local",
             cluster=near,
-            local=_choose({b: e for b, e in endpoints.items() if e.node_name == node}),
+            local=_usable_backends({b: e for b, e in endpoints.items() if e.node_name == node}),
             far=tuple(sorted(set(everybody).difference(near))),
             hairpins=tuple(b.address for b, e in endpoints.items() if e.node_name in (node, None)),
         )
@@ -182,7 +184,7 @@ _Balancer = tuple[str, Collection[tuple[int, str]] | None]
 """A load balancer's address, and the ports that it serves; None for all."""
 
 
-def _balancers(service: Service) -> list[_Balancer]:
+def _load_balancer_ingresses(service: Service) -> list[_Balancer]:
     return [
         (each.ip, {(p.port, p.protocol) for p in each.ports if not p.error} if each.ports else None)
         for each in service.status.load_balancer.ingress
@@ -210,7 +212,7 @@ def _source_ranges(service: Service, family: str) -> tuple[str, ...] | None:
     """
     annotated = service.metadata.annotations.get(_SOURCE_RANGES, "").replace(",", " ").split()
     ranges = service.spec.load_balancer_source_ranges or annotated
-    return parse_limit(ranges, family) if ranges else None
+    return parse_source_ranges(ranges, family) if ranges else None
 
 
 def _affinity_s(service: Service) -> int:
@@ -222,7 +224,7 @@ def _affinity_s(service: Service) -> int:
     return config.client_ip.timeout_seconds or 10800
 
 
-def _targets(
+def _slices_by_port(
     slices: Iterable[EndpointSlice],
 ) -> dict[tuple[str, str], list[tuple[EndpointSlice, int]]]:
     """Return the EndpointSlices with their port numbers, by the name and protocol of a port."""
@@ -235,35 +237,37 @@ def _targets(
     return found
 
 
-def _endpoints(targets: Iterable[tuple[EndpointSlice, int]]) -> dict[Backend, Endpoint]:
-    found: dict[Backend, Endpoint] = {}
+def _endpoints(targets: Iterable[tuple[EndpointSlice, int]]) -> dict[ServiceBackend, Endpoint]:
+    found: dict[ServiceBackend, Endpoint] = {}
     for one, number in targets:
         for endpoint in one.endpoints:
             for text in endpoint.addresses[:1]:  # more addresses mean nothing (API docs)
                 if address := parse_address(text, one.address_type):
-                    found[Backend(address, number)] = endpoint
+                    found[ServiceBackend(address, number)] = endpoint
     return found
 
 
-def _fewer(endpoints: Mapping[Backend, Endpoint], most: int, node: str) -> dict[Backend, Endpoint]:
+def _limit_endpoints(
+    endpoints: Mapping[ServiceBackend, Endpoint], most: int, node: str
+) -> dict[ServiceBackend, Endpoint]:
     """Return `most` of the endpoints: ready ones first, and of those the ones on this node."""
 
-    def rank(each: tuple[Backend, Endpoint]) -> tuple[bool, bool, Backend]:
+    def rank(each: tuple[ServiceBackend, Endpoint]) -> tuple[bool, bool, ServiceBackend]:
         return each[1].conditions.ready is False, each[1].node_name != node, each[0]
 
     return dict(sorted(endpoints.items(), key=rank)[:most])
 
 
-def _choose(endpoints: Mapping[Backend, Endpoint]) -> tuple[Backend, ...]:
+def _usable_backends(endpoints: Mapping[ServiceBackend, Endpoint]) -> tuple[ServiceBackend, ...]:
     ready = [b for b, e in endpoints.items() if e.conditions.ready is not False]
     if ready:
         return tuple(sorted(ready))
     return tuple(sorted(b for b, e in endpoints.items() if _serves_while_terminating(e)))
 
 
-def _near(
-    hints: Mapping[Backend, EndpointHints | None], node: str, zone: str
-) -> tuple[Backend, ...]:
+def _filter_by_topology_hints(
+    hints: Mapping[ServiceBackend, EndpointHints | None], node: str, zone: str
+) -> tuple[ServiceBackend, ...]:
     """Return the endpoints whose topology hints name `node`, else `zone`, else all endpoints."""
     given = [(backend, each) for backend, each in hints.items() if each is not None]
     if len(given) < len(hints):

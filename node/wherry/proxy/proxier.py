@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from wherry.proxy.config import Facts
-from wherry.proxy.portal import Portal
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.portal import ServicePortal
 
 
 class Proxier(Protocol):
@@ -13,11 +13,13 @@ class Proxier(Protocol):
     Every method raises `HostError`.
     """
 
-    async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
+    async def sync(self, portals: Sequence[ServicePortal], facts: RuleSettings) -> None:
         """Read the host's rules, and repair them to match all Service ports in `portals`."""
         ...
 
-    async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
+    async def update(
+        self, old: Sequence[ServicePortal], new: Sequence[ServicePortal], facts: RuleSettings
+    ) -> None:
         """Replace the rules of the Service ports `old` by those of `new`, without reading back.
 
         The previous call must have succeeded, with the same `facts`.

@@ -28,19 +28,19 @@ from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.netlink import HostEvents
 from wherry.host.thread import HostError
 from wherry.proxy.address import parse_addresses
-from wherry.proxy.checkpoint import Checkpoint, LastKnown
-from wherry.proxy.cluster_ports import may_capture, without_captures
-from wherry.proxy.config import Facts, ProxyConfig
+from wherry.proxy.checkpoint import Checkpoint, CheckpointData
+from wherry.proxy.cluster_ports import may_shadow_cluster_port, without_shadowing_ips
+from wherry.proxy.config import ProxyConfig, RuleSettings
 from wherry.proxy.conntrack import Conntrack
 from wherry.proxy.family import FamilyRules
 from wherry.proxy.health import HealthCheck, HealthServers, health_check
-from wherry.proxy.lost_masters import SERVICE, LostMasters, Probe, readyz
+from wherry.proxy.lost_masters import SERVICE, LostMasterDisconnector, Probe, probe_readyz
 from wherry.proxy.node_host import NodeHost
-from wherry.proxy.portal import Portal, portals, service_of
+from wherry.proxy.portal import ServicePortal, build_service_ports, slice_service_key
 from wherry.proxy.proxier import Proxier
 
 log = logging.getLogger(__name__)
@@ -64,15 +64,17 @@ class Proxy:
         conntrack: Conntrack,
         host: NodeHost,
         events: HostEvents,
-        checkpoint: File,
+        checkpoint: AtomicFile,
         clock: Clock,
         rng: Random,
-        probe: Probe = readyz,
+        probe: Probe = probe_readyz,
     ) -> None:
         self.synced = asyncio.Event()
         self._config = config
         self._families = [
-            FamilyRules(family, proxier, conntrack, host, LostMasters(conntrack, probe, clock))
+            FamilyRules(
+                family, proxier, conntrack, host, LostMasterDisconnector(conntrack, probe, clock)
+            )
             for family, proxier in proxiers.items()
         ]
         self._host = host
@@ -83,7 +85,7 @@ class Proxy:
         self.services = Informer(api, kinds.SERVICE, Service, labels=_NO_OTHER_PROXY, rng=rng)
         self.services.add_listener(self._service_changed)
         self.slices = Informer(api, kinds.ENDPOINT_SLICE, EndpointSlice, rng=rng)
-        self.slices.add_index("service", lambda one: [service_of(one)])
+        self.slices.add_index("service", lambda one: [slice_service_key(one)])
         self.slices.add_listener(self._slice_changed)
         self.nodes = Informer(api, kinds.NODE, Node, fields=f"metadata.name={config.node}", rng=rng)
         self.nodes.add_listener(self._node_changed)
@@ -103,7 +105,7 @@ class Proxy:
         self._error = "rules not synced yet"
         self._synced_at = -math.inf
 
-    def not_ready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return why the rules may be out of date, None when they are not."""
         return self._error or None
 
@@ -135,7 +137,7 @@ class Proxy:
             tasks.create_task(self._watch_all_nodes(), name="proxy-all-nodes")
             tasks.create_task(self._watch_host(), name="proxy-host")
             tasks.create_task(self._health.run(), name="proxy-health")
-            tasks.create_task(self._loop(), name="proxy-sync")
+            tasks.create_task(self._sync_loop(), name="proxy-sync")
             for rules in self._families:
                 tasks.create_task(rules.lost_masters.run(), name="proxy-lost-masters")
 
@@ -144,7 +146,7 @@ class Proxy:
         self._wake.set()
 
     def _slice_changed(self, old: EndpointSlice | None, new: EndpointSlice | None) -> None:
-        self._dirty.update(service_of(each) for each in (old, new) if each is not None)
+        self._dirty.update(slice_service_key(each) for each in (old, new) if each is not None)
         self._wake.set()
 
     def _node_changed(self, _old: Node | None, new: Node | None) -> None:
@@ -171,16 +173,16 @@ class Proxy:
 
     async def _watch_host(self) -> None:
         while True:
-            await self._events.changed()
+            await self._events.wait_for_change()
             try:
                 for rules in self._families:
-                    facts = self._config.facts(rules.family, (), self._ranges)
+                    facts = self._config.rule_settings(rules.family, (), self._ranges)
                     await self._host.prepare(*facts.service_cidrs)
             except HostError as error:
                 log.warning("host not prepared: %s", error)
             await asyncio.sleep(self._config.settle_s)
 
-    async def _listed(self, timeout_s: float) -> bool:
+    async def _wait_for_informers(self, timeout_s: float) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 for informer in (self.services, self.slices, self.nodes):
@@ -188,14 +190,14 @@ class Proxy:
                 return True
         return False
 
-    async def _follow_checkpoint(self) -> None:
+    async def _serve_from_checkpoint(self) -> None:
         """Keep the last known rules until the informers have listed."""
-        self._checkpoint.recall()
+        self._checkpoint.load_checkpoint()
         known, wait_s = self._checkpoint.known, _LIST_S
         self._ranges = known.service_cidrs if known else []
         if known and not known.checked:
-            self._withhold_captures(known)
-        while not await self._listed(wait_s):
+            self._drop_saved_shadowing_ips(known)
+        while not await self._wait_for_informers(wait_s):
             wait_s = self._config.resync_s
             if known and (errors := await self._apply(known.portals, known.node_addresses)):
                 log.warning("last known rules not restored: %s", "; ".join(errors))
@@ -203,17 +205,17 @@ class Proxy:
         if known:  # some of its Services may have been deleted since
             self._dirty.update(*known.portals.values())
 
-    def _withhold_captures(self, known: LastKnown) -> None:
+    def _drop_saved_shadowing_ips(self, known: CheckpointData) -> None:
         """Take from a checkpoint the external IPs that may have cut this node off the masters."""
         masters = (one for each in known.portals.values() for one in each.get(SERVICE, ()))
         ports = cluster_ports(backend.port for one in masters for backend in one.cluster)
         dns = self._config.cluster_dns
         for services in known.portals.values():
             for key, found in services.items():
-                services[key] = [without_captures(each, ports, None, dns) for each in found]
+                services[key] = [without_shadowing_ips(each, ports, None, dns) for each in found]
 
-    async def _loop(self) -> None:
-        await self._follow_checkpoint()
+    async def _sync_loop(self) -> None:
+        await self._serve_from_checkpoint()
         backoff = Backoff(self._rng, first_s=1.0, most_s=self._config.resync_s)
         resync_at = self._clock.monotonic()
         while True:
@@ -239,10 +241,10 @@ class Proxy:
         """Checkpoint and program the Services that changed; return the error messages."""
         dirty, self._dirty = self._dirty | self._suspects, set()
         for key in dirty:
-            self._note_health_check(key)
+            self._update_health_check(key)
         families = (rules.family for rules in self._families)
-        changes = {f: {key: self._portals(key, f) for key in dirty} for f in families}
-        await self._remove_captures(changes)
+        changes = {f: {key: self._service_ports(key, f) for key in dirty} for f in families}
+        await self._drop_shadowing_ips(changes)
         # No pass waits for the ServiceCIDRs: a master of an earlier release may not show them.
         if self.cidrs.synced.is_set():
             further = (each for each in self.cidrs.items.values() if not each.is_default)
@@ -251,7 +253,9 @@ class Proxy:
         await self._checkpoint.update(changes, self._node_addresses, self._ranges)
         return await self._apply(changes, self._node_addresses, resync=resync)
 
-    async def _remove_captures(self, changes: Mapping[str, dict[str, list[Portal]]]) -> None:
+    async def _drop_shadowing_ips(
+        self, changes: Mapping[str, dict[str, list[ServicePortal]]]
+    ) -> None:
         """Take from `changes` the external IPs at which the cluster itself listens."""
         masters = self.slices.by_index("service", SERVICE)
         ports = cluster_ports(each.port for one in masters for each in one.ports if each.port)
@@ -259,16 +263,18 @@ class Proxy:
         dns, known, self._suspects = self._config.cluster_dns, self._suspects, set()
         for family, changed in changes.items():
             suspects = {
-                k for k, found in changed.items() if any(may_capture(p, ports) for p in found)
+                k
+                for k, found in changed.items()
+                if any(may_shadow_cluster_port(p, ports) for p in found)
             }
-            hosts = await self._hosts(family, addresses) if suspects else None
+            hosts = await self._cluster_host_addresses(family, addresses) if suspects else None
             self._suspects |= suspects
             for key, found in changed.items():
-                changed[key] = [without_captures(each, ports, hosts, dns) for each in found]
+                changed[key] = [without_shadowing_ips(each, ports, hosts, dns) for each in found]
         for key in sorted(self._suspects - known):
             log.info("Service %s uses a port of the cluster: no rule for hosts' addresses", key)
 
-    async def _hosts(self, family: str, masters: list[str]) -> set[str] | None:
+    async def _cluster_host_addresses(self, family: str, masters: list[str]) -> set[str] | None:
         """Return the addresses of the masters, the nodes and this host; None until they are known."""
         self._needs_all_nodes.set()
         if not self._all_nodes.synced.is_set():
@@ -284,7 +290,7 @@ class Proxy:
 
     async def _apply(
         self,
-        changes: Mapping[str, Mapping[str, list[Portal]]],
+        changes: Mapping[str, Mapping[str, list[ServicePortal]]],
         node_addresses: list[str],
         *,
         resync: bool = True,
@@ -295,12 +301,12 @@ class Proxy:
         """
         errors, addresses = [], set[str]()
         for rules in self._families:
-            facts = self._config.facts(rules.family, node_addresses, self._ranges)
+            facts = self._config.rule_settings(rules.family, node_addresses, self._ranges)
             try:
                 await rules.apply(changes.get(rules.family, {}), facts, resync=resync)
                 if resync:
                     await self._host.prepare(*facts.service_cidrs)
-                    await self._host.tune(localnet=facts.localnet)
+                    await self._host.tune_sysctls(localnet=facts.localnet)
             except HostError as error:
                 errors.append(str(error))
             try:
@@ -310,24 +316,26 @@ class Proxy:
         self._health.update(self._checks.values(), addresses)
         return errors
 
-    def _portals(self, key: str, family: str) -> list[Portal]:
+    def _service_ports(self, key: str, family: str) -> list[ServicePortal]:
         if (service := self.services.get(key)) is None:
             return []
         slices = self.slices.by_index("service", key)
-        found = portals(service, slices, node=self._config.node, zone=self._zone, family=family)
+        found = build_service_ports(
+            service, slices, node=self._config.node, zone=self._zone, family=family
+        )
         return [portal for portal in found if portal.cluster_ip not in self._config.cluster_dns]
 
-    def _note_health_check(self, key: str) -> None:
+    def _update_health_check(self, key: str) -> None:
         self._checks.pop(key, None)
         if (service := self.services.get(key)) is not None:
             slices = self.slices.by_index("service", key)
             if check := health_check(service, slices, self._config.node):
                 self._checks[key] = check
 
-    async def _health_addresses(self, family: str, facts: Facts) -> frozenset[str]:
+    async def _health_addresses(self, family: str, facts: RuleSettings) -> frozenset[str]:
         """Return the addresses on which health checks answer: the same as for node ports."""
         if not self._checks:
             return frozenset()
         if facts.node_port_ranges is None:
-            return frozenset({"0.0.0.0" if facts.ipv4 else "::"})  # noqa: S104
+            return frozenset({"0.0.0.0" if facts.is_ipv4 else "::"})  # noqa: S104
         return facts.node_port_addresses(await self._host.local_addresses(family))

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from wherry.api.families import IpNetwork
-from wherry.proxy.portal import Portal
+from wherry.proxy.portal import ServicePortal
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -37,9 +37,9 @@ class Flow:
 
 def stale_flows(
     flows: Sequence[Flow],
-    portals: Iterable[Portal],
+    portals: Iterable[ServicePortal],
     *,
-    former: Iterable[Portal] = (),
+    former: Iterable[ServicePortal] = (),
     local_addresses: frozenset[str],
     service_cidrs: Sequence[IpNetwork],
 ) -> list[Flow]:
@@ -54,28 +54,30 @@ def stale_flows(
             portal belonged to a Service that is gone.
     """
     asked = {flow.destination for flow in flows}
-    ends: _Ends = dict.fromkeys(_ends(former, local_addresses), frozenset())
-    ends |= _ends((p for p in portals if p.cluster_ip in asked or p.external), local_addresses)
-    return sorted(flow for flow in flows if _stale(flow, ends, service_cidrs))
+    ends: _Ends = dict.fromkeys(_allowed_endpoints(former, local_addresses), frozenset())
+    ends |= _allowed_endpoints(
+        (p for p in portals if p.cluster_ip in asked or p.is_external), local_addresses
+    )
+    return sorted(flow for flow in flows if _is_stale(flow, ends, service_cidrs))
 
 
 _Address = tuple[str, int]
 _Ends = dict[tuple[str, str, int], frozenset[_Address]]
 
 
-def _ends(portals: Iterable[Portal], local_addresses: frozenset[str]) -> _Ends:
+def _allowed_endpoints(portals: Iterable[ServicePortal], local_addresses: frozenset[str]) -> _Ends:
     """Return the endpoints that the rules allow, by protocol and original destination."""
     ends: _Ends = {}
     for portal in portals:
         allowed = frozenset((*portal.cluster, *portal.local, *portal.far))
-        for address in (portal.cluster_ip, *portal.outer_ips):
+        for address in (portal.cluster_ip, *portal.external_and_lb_ips):
             ends[(portal.protocol, address, portal.port)] = allowed
         for address in local_addresses if portal.node_port else ():
             ends[(portal.protocol, address, portal.node_port)] = allowed
     return ends
 
 
-def _stale(flow: Flow, ends: _Ends, service_cidrs: Sequence[IpNetwork]) -> bool:
+def _is_stale(flow: Flow, ends: _Ends, service_cidrs: Sequence[IpNetwork]) -> bool:
     destination = (flow.destination, flow.destination_port)
     answered = (flow.answered_by, flow.answered_port)
     allowed = ends.get((flow.protocol, *destination))

@@ -22,14 +22,14 @@ def syn_ack(flow: Flow) -> bytes:
     sender = ip_address(flow.destination)
     addresses = sender.packed + ip_address(flow.source).packed
 
-    def segment(checksum: int) -> bytes:
+    def pack_segment(checksum: int) -> bytes:
         ports, words = (flow.destination_port, flow.source_port), _HEADER_BYTES // 4
         return struct.pack("!HH8xBB2xH2x", *ports, words << 4, _SYN_ACK, checksum)
 
     # The ones' complement sum of 16-bit words is their big number modulo 0xFFFF.
-    summed = int.from_bytes(addresses + segment(0)) + _TCP + _HEADER_BYTES
+    summed = int.from_bytes(addresses + pack_segment(0)) + _TCP + _HEADER_BYTES
     if sender.version == 4:  # the kernel fills in length and checksum
         header = struct.pack("!B7xBB2x", 0x45, _TTL, _TCP)
     else:
         header = struct.pack("!B3xHBB", 0x60, _HEADER_BYTES, _TCP, _TTL)
-    return header + addresses + segment(-summed % 0xFFFF)
+    return header + addresses + pack_segment(-summed % 0xFFFF)

@@ -19,16 +19,16 @@ from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.network import BACKENDS
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.packets import SocketPackets
+from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS, HostOptions
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class OverlayFlags:
     """The flags of `wherry overlay`."""
 
     client: ClientFlags
@@ -76,13 +76,13 @@ class Flags:
 
 
 @process_command("overlay", health_port=10254)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: OverlayFlags) -> None:
     """Lease a pod subnet for this node and route to every other node's."""
     config = OverlayConfig(
         node=flags.node_name,
         interface=flags.iface,
-        public_ip=_address("--public-ip", flags.public_ip, IPv4Address),
-        public_ipv6=_address("--public-ipv6", flags.public_ipv6, IPv6Address),
+        public_ip=_parse_address_flag("--public-ip", flags.public_ip, IPv4Address),
+        public_ipv6=_parse_address_flag("--public-ipv6", flags.public_ipv6, IPv6Address),
         backend=flags.backend or "",
         options=HostOptions(str(flags.cni_data_dir), flags.ip_masq, flags.iptables_forward_rules),
         resync_s=flags.resync,
@@ -95,8 +95,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         cni_names=lambda: [path.name for path in flags.cni_conf_dir.glob("*")],
     )
 
-    async def main(runtime: Runtime) -> None:
-        _check_plugins(flags.cni_bin_dir)
+    async def main(runtime: ProcessRuntime) -> None:
+        _check_cni_plugins(flags.cni_bin_dir)
         api = flags.client.connect(runtime.rng, ping_s=RARE_PING_S)
         host = HostThread()
         kernel = NetlinkKernel(host)
@@ -106,13 +106,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             api,
             kernel,
             {4: IptablesCommand(host), 6: IptablesCommand(host, ipv6=True)},
-            SocketPackets(host),
+            SocketPacketSender(host),
             files,
             events,
             runtime.clock,
             runtime.rng,
         )
-        runtime.health.add_check("subnet", overlay.not_ready)
+        runtime.health.add_check("subnet", overlay.not_ready_reason)
         try:
             await overlay.run()
         finally:
@@ -124,14 +124,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     run(main, process)
 
 
-def _address(flag: str, text: str, parse: type[IpAddress]) -> str:
+def _parse_address_flag(flag: str, text: str, parse: type[IpAddress]) -> str:
     try:
         return str(parse(text)) if text else ""
     except ValueError as error:
         raise ConfigError(f"{flag}: {error}") from error
 
 
-def _check_plugins(directories: Sequence[Path]) -> None:
+def _check_cni_plugins(directories: Sequence[Path]) -> None:
     missing = [name for name in CNI_PLUGINS if not any((d / name).exists() for d in directories)]
     if missing:
         raise ConfigError(

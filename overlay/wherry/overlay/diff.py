@@ -22,7 +22,7 @@ from typing import TypeVar
 
 from wherry.api.families import IpAddress, IpNetwork
 from wherry.overlay.devices import MacAddress
-from wherry.overlay.peers import Peer
+from wherry.overlay.peers import OverlayPeer
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Neigh:
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class SubnetRoute:
     """Route to a remote pod subnet; through the tunnel, or `direct` through the underlay."""
 
     dst: IpNetwork
@@ -51,75 +51,75 @@ class Route:
 
 
 @dataclass(frozen=True, slots=True)
-class Tables:
+class ForwardingTables:
     """The overlay's FDB entries, neighbours and routes of one IP family, by kernel key."""
 
     fdb: dict[MacAddress, Fdb]
     neigh: dict[IpAddress, Neigh]
-    routes: dict[IpNetwork, Route]
+    routes: dict[IpNetwork, SubnetRoute]
 
 
-Entry = Fdb | Neigh | Route
+Entry = Fdb | Neigh | SubnetRoute
 
 
 @dataclass(frozen=True, slots=True)
-class Put:
+class PutEntry:
     """An operation that creates or replaces a route, neighbour or FDB entry (NLM_F_REPLACE)."""
 
     entry: Entry
 
 
 @dataclass(frozen=True, slots=True)
-class Delete:
+class DeleteEntry:
     """An operation that removes a route, neighbour or FDB entry from the kernel."""
 
     entry: Entry
 
 
-Op = Put | Delete
+Op = PutEntry | DeleteEntry
 
 K = TypeVar("K")
-E = TypeVar("E", Fdb, Neigh, Route)
+E = TypeVar("E", Fdb, Neigh, SubnetRoute)
 
 
-def desired_tables(peers: Iterable[Peer]) -> Tables:
+def desired_tables(peers: Iterable[OverlayPeer]) -> ForwardingTables:
     """Return the routes, neighbours and FDB entries that reach `peers` by VXLAN or directly."""
-    tables = Tables({}, {}, {})
+    tables = ForwardingTables({}, {}, {})
     for peer in peers:
         subnet = peer.subnet
         if not peer.identity:
-            tables.routes[subnet] = Route(subnet, peer.public_ip, direct=True)
+            tables.routes[subnet] = SubnetRoute(subnet, peer.public_ip, direct=True)
             continue
         gateway, mac = subnet.network_address, MacAddress(peer.identity)
         tables.fdb[mac] = Fdb(mac, peer.public_ip)
         tables.neigh[gateway] = Neigh(gateway, mac)
-        tables.routes[subnet] = Route(subnet, gateway)
+        tables.routes[subnet] = SubnetRoute(subnet, gateway)
     return tables
 
 
-def wireguard_tables(network: IpNetwork) -> Tables:
+def wireguard_tables(network: IpNetwork) -> ForwardingTables:
     """Return one route that sends the whole pod `network` into the WireGuard device.
 
     WireGuard itself drops packets whose destination belongs to no peer.
     """
-    return Tables({}, {}, {network: Route(network, None)})
+    return ForwardingTables({}, {}, {network: SubnetRoute(network, None)})
 
 
-def diff(desired: Tables, actual: Tables) -> list[Op]:
+def diff(desired: ForwardingTables, actual: ForwardingTables) -> list[Op]:
     """Return the operations that turn `actual` into `desired`, in a safe order."""
     return [
-        *_puts(desired.fdb, actual.fdb),
-        *_puts(desired.neigh, actual.neigh),
-        *_puts(desired.routes, actual.routes),
-        *_deletes(desired.routes, actual.routes),
-        *_deletes(desired.neigh, actual.neigh),
-        *_deletes(desired.fdb, actual.fdb),
+        *_put_ops(desired.fdb, actual.fdb),
+        *_put_ops(desired.neigh, actual.neigh),
+        *_put_ops(desired.routes, actual.routes),
+        *_delete_ops(desired.routes, actual.routes),
+        *_delete_ops(desired.neigh, actual.neigh),
+        *_delete_ops(desired.fdb, actual.fdb),
     ]
 
 
-def _puts(desired: dict[K, E], actual: dict[K, E]) -> list[Put]:
-    return [Put(entry) for key, entry in desired.items() if actual.get(key) != entry]
+def _put_ops(desired: dict[K, E], actual: dict[K, E]) -> list[PutEntry]:
+    return [PutEntry(entry) for key, entry in desired.items() if actual.get(key) != entry]
 
 
-def _deletes(desired: dict[K, E], actual: dict[K, E]) -> list[Delete]:
-    return [Delete(entry) for key, entry in actual.items() if key not in desired]
+def _delete_ops(desired: dict[K, E], actual: dict[K, E]) -> list[DeleteEntry]:
+    return [DeleteEntry(entry) for key, entry in actual.items() if key not in desired]

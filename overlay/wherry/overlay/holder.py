@@ -27,35 +27,35 @@ from wherry.api.families import IpNetwork
 from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import (
     LIFETIME_S,
     RENEW_AFTER_S,
-    Exhausted,
-    Keep,
+    KeepLease,
     SubnetLease,
-    Take,
+    SubnetsExhausted,
+    TakeSubnet,
     allocate,
     expires_at,
     lease_attributes,
     lease_name,
     lease_object,
-    parse_name,
+    parse_lease_name,
     renewal_due,
 )
 from wherry.overlay.lease_cache import (
     CONFIG_NAME,
-    Memory,
+    LeaseCheckpoint,
     OverlayConfig,
-    Views,
-    network_of,
-    underlays_of,
-    wait,
+    OverlayInformers,
+    find_underlays,
+    network_from_config,
+    wait_for_event,
 )
-from wherry.overlay.network import WIREGUARD, Network
-from wherry.overlay.wireguard_key import key_pair
+from wherry.overlay.network import WIREGUARD, PodNetwork
+from wherry.overlay.wireguard_key import load_or_create_key_pair
 
 _NO_DATA = dict.fromkeys(("VNI", "VtepMAC", "PublicKey", "Port"))
 """In a merge patch, this removes what an earlier backend has left in `BackendData`."""
@@ -81,9 +81,9 @@ class LeaseHolder:
         config: OverlayConfig,
         api: Api,
         kernel: Kernel,
-        key: File,
-        views: Views,
-        memory: Memory,
+        key: AtomicFile,
+        views: OverlayInformers,
+        memory: LeaseCheckpoint,
         clock: Clock,
         rng: Random,
     ) -> None:
@@ -105,12 +105,12 @@ class LeaseHolder:
 
     async def run(self) -> None:
         """Acquire this node's SubnetLease and keep renewing it, until cancelled."""
-        await self._views.synced()
+        await self._views.wait_synced()
         backoff = Backoff(self._rng, first_s=0.5, most_s=30.0)
         while True:
             self._wake.clear()
             try:
-                wait_s = await self._once()
+                wait_s = await self._reconcile_lease()
                 self.problem = ""
                 backoff.reset()
                 await asyncio.sleep(self._config.settle_s)
@@ -121,17 +121,19 @@ class LeaseHolder:
                 wait_s = backoff.next_s()
                 self.problem = str(error)
                 log.warning("subnet lease: %s; retrying in %.1f s", error, wait_s)
-            await wait(self._wake, wait_s)
+            await wait_for_event(self._wake, wait_s)
 
-    async def _once(self) -> float:
+    async def _reconcile_lease(self) -> float:
         """Take, renew or correct the lease; return the seconds until the next check."""
-        network = network_of(self._views.configs.get(CONFIG_NAME), self._config.backend)
+        network = network_from_config(self._views.configs.get(CONFIG_NAME), self._config.backend)
         if network is None:
             log.warning("no NetworkConfig %r yet", CONFIG_NAME)
             return 30.0
         node = self._views.nodes.get(self._config.node)
-        underlays = await underlays_of(network, self._config, self._kernel)
-        public_key = key_pair(self._key)[1] if network.backend.type == WIREGUARD else ""
+        underlays = await find_underlays(network, self._config, self._kernel)
+        public_key = (
+            load_or_create_key_pair(self._key)[1] if network.backend.type == WIREGUARD else ""
+        )
         attributes = lease_attributes(network.backend, [u.public_ip for u in underlays], public_key)
         own = self._own_lease(network)
         if own is None:
@@ -142,22 +144,22 @@ class LeaseHolder:
                 return 30.0
             own = await self._acquire(network, node, attributes)
         else:
-            own = await self._refresh(own, node, attributes)
-        self._memory.remember(self._views, own, node)
-        await self._publish(own, node)
+            own = await self._renew_if_due(own, node, attributes)
+        self._memory.save_checkpoint(self._views, own, node)
+        await self._publish_pod_cidrs(own, node)
         return max(1.0, expires_at(own) - LIFETIME_S + RENEW_AFTER_S - self._clock.now())
 
-    def _own_lease(self, network: Network) -> SubnetLease | None:
+    def _own_lease(self, network: PodNetwork) -> SubnetLease | None:
         mine = {
             int(subnet.network_address): lease
             for lease in self._views.leases.values()
             if lease.node == self._config.node
-            for subnet in filter(network.leases, parse_name(lease.metadata.name))
+            for subnet in filter(network.is_leasable, parse_lease_name(lease.metadata.name))
         }
         return mine[min(mine)] if mine else None
 
     async def _acquire(
-        self, network: Network, node: Node | None, attributes: dict[str, Any]
+        self, network: PodNetwork, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease:
         """Choose a subnet and create its SubnetLease, from a live list rather than the cache."""
         page = await self._api.list(kinds.SUBNET_LEASE)
@@ -167,19 +169,19 @@ class LeaseHolder:
             leases,
             node=self._config.node,
             public_ip=attributes["PublicIP"],
-            preferred=self._preferred(node),
+            preferred=self._preferred_subnets(node),
             # A node may not list Nodes; but a lease that a Node owns is deleted with it.
             nodes={lease.node for lease in leases if lease.metadata.owner_references},
             now=self._clock.now(),
         )
         match choice:
-            case Keep(lease):
-                return await self._refresh(lease, node, attributes)
-            case Exhausted(subnets):
+            case KeepLease(lease):
+                return await self._renew_if_due(lease, node, attributes)
+            case SubnetsExhausted(subnets):
                 ranges = " and ".join(str(each.cidr) for each in network.ranges)
                 raise ConfigError(f"all {subnets} subnets of {ranges} are leased")
-            case Take(subnet, reclaim):
-                name = lease_name(network.paired(subnet))
+            case TakeSubnet(subnet, reclaim):
+                name = lease_name(network.dual_stack_subnets(subnet))
                 if reclaim is not None:
                     meta = reclaim.metadata  # its holder may renew it after the list
                     name = meta.name
@@ -191,10 +193,10 @@ class LeaseHolder:
                 log.info("leased %s", name, extra={"node": self._config.node})
                 return msgspec.json.decode(raw, type=SubnetLease)
 
-    def _preferred(self, node: Node | None) -> list[IpNetwork]:
+    def _preferred_subnets(self, node: Node | None) -> list[IpNetwork]:
         """Return the subnets from which pods of this node may already have addresses."""
         names = [self._memory.known.own, node.spec.pod_cidr if node else ""]
-        return [subnet for name in names for subnet in parse_name(name)[:1]]
+        return [subnet for name in names for subnet in parse_lease_name(name)[:1]]
 
     def _lease_object(
         self, name: str, node: Node | None, attributes: dict[str, Any]
@@ -202,11 +204,11 @@ class LeaseHolder:
         now = self._clock.now()
         return lease_object(name, attributes, node=self._config.node, owner=node, now=now)
 
-    async def _refresh(
+    async def _renew_if_due(
         self, own: SubnetLease, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease:
         """Renew the lease after an hour, or at once if its content is wrong."""
-        if not self._outdated(own, node, msgspec.convert(attributes, SubnetLease)):
+        if not self._is_outdated(own, node, msgspec.convert(attributes, SubnetLease)):
             return own
         name = own.metadata.name
         patch = self._lease_object(name, node, attributes)
@@ -217,19 +219,22 @@ class LeaseHolder:
         log.debug("renewed %s", name)
         return msgspec.json.decode(raw, type=SubnetLease)
 
-    def _outdated(self, own: SubnetLease, node: Node | None, wanted: SubnetLease) -> bool:
+    def _is_outdated(self, own: SubnetLease, node: Node | None, wanted: SubnetLease) -> bool:
         owners = {ref.uid for ref in own.metadata.owner_references}
         versions = (4, 6) if wanted.public_ipv6 else (4,)
         return (
             renewal_due(own, self._clock.now())
             or own.backend_type != wanted.backend_type
-            or any(own.of_version(version) != wanted.of_version(version) for version in versions)
+            or any(
+                own.for_ip_version(version) != wanted.for_ip_version(version)
+                for version in versions
+            )
             or (node is not None and node.metadata.uid not in owners)
         )
 
-    async def _publish(self, own: SubnetLease, node: Node | None) -> None:
+    async def _publish_pod_cidrs(self, own: SubnetLease, node: Node | None) -> None:
         """Write the leased subnets into the Node's `spec.podCIDR` and `spec.podCIDRs`."""
-        cidrs = [str(subnet) for subnet in parse_name(own.metadata.name)]
+        cidrs = [str(subnet) for subnet in parse_lease_name(own.metadata.name)]
         if node is None or node.spec.pod_cidr == cidrs[0]:
             return
         patch = {"spec": {"podCIDR": cidrs[0], "podCIDRs": cidrs}}

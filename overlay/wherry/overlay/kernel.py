@@ -26,7 +26,7 @@ from wherry.overlay.devices import (
     Vxlan,
     Wireguard,
 )
-from wherry.overlay.diff import Op, Tables
+from wherry.overlay.diff import ForwardingTables, Op
 from wherry.overlay.rtnetlink import FAMILY, apply_ops, read_tables
 
 P = ParamSpec("P")
@@ -39,11 +39,11 @@ _IFA_F_NODAD: Final = 2
 class Kernel(Protocol):
     """The overlay's interface to the host's kernel. Every method raises `HostError`."""
 
-    async def underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
+    async def find_underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
         """Find the underlay by `interface` name, by `public_ip`, or else by the default route."""
         ...
 
-    async def prepare(self, underlay: Underlay) -> None:
+    async def enable_forwarding(self, underlay: Underlay) -> None:
         """Enable IP forwarding on the host for the underlay's IP family."""
         ...
 
@@ -58,7 +58,7 @@ class Kernel(Protocol):
         """
         ...
 
-    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
+    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
         """Read the overlay's routes, neighbours and FDB entries in the underlay's IP family."""
         ...
 
@@ -74,16 +74,16 @@ class NetlinkKernel:
         self._host = host
         self._route: Any = None
 
-    async def underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
+    async def find_underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
         """Find the interface that carries traffic between hosts."""
-        return await self._call(_underlay, interface, public_ip, version)
+        return await self._call(_find_underlay, interface, public_ip, version)
 
-    async def prepare(self, underlay: Underlay) -> None:
+    async def enable_forwarding(self, underlay: Underlay) -> None:
         """Enable IP forwarding by sysctl for the underlay's IP family."""
         if underlay.address.version == 4:
             await self._host.write_sysctl("net/ipv4/ip_forward", "1")
         else:
-            await self._call(_keep_advertisements)
+            await self._call(_keep_accepting_ra)
             await self._host.write_sysctl("net/ipv6/conf/all/forwarding", "1")
 
     async def ensure_bridge(self, bridge: Bridge) -> None:
@@ -105,7 +105,7 @@ class NetlinkKernel:
                 command = ["wg", "syncconf", tunnel.name, "/dev/stdin"]
                 await self._host.run(command, stdin=tunnel.config)
 
-    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
+    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
         """Return the overlay's own entries of FDB, neighbours and routes."""
         return await self._call(_read, underlay, tunnel)
 
@@ -122,7 +122,7 @@ class NetlinkKernel:
     async def _call(
         self, function: Callable[Concatenate[Any, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        def work() -> R:
+        def call_with_netlink() -> R:
             if self._route is None:
                 self._route = IPRoute()
             try:
@@ -130,10 +130,10 @@ class NetlinkKernel:
             except (NetlinkError, OSError) as error:
                 raise HostError(f"netlink: {function.__name__.lstrip('_')}: {error}") from error
 
-        return await self._host.call(work)
+        return await self._host.call(call_with_netlink)
 
 
-def _find(name: str) -> int:
+def _find_ifindex(name: str) -> int:
     """Return the index of an interface, 0 if there is none."""
     try:
         return socket.if_nametoindex(name)
@@ -141,16 +141,18 @@ def _find(name: str) -> int:
         return 0
 
 
-def _index(name: str) -> int:
-    if index := _find(name):
+def _require_ifindex(name: str) -> int:
+    if index := _find_ifindex(name):
         return index
     raise HostError(f"no interface {name}")
 
 
-def _underlay(route: Any, interface: str, public_ip: str, version: int) -> Underlay:
+def _find_underlay(route: Any, interface: str, public_ip: str, version: int) -> Underlay:
     candidates = addresses(route, version)
     if interface or not public_ip:
-        outputs = {_index(interface)} if interface else _default_interfaces(route, version)
+        outputs = (
+            {_require_ifindex(interface)} if interface else _default_interfaces(route, version)
+        )
         candidates = [a for a in candidates if a[0] in outputs]
     nat = None
     if public_ip:
@@ -172,7 +174,7 @@ def _default_interfaces(route: Any, version: int) -> set[int]:
     return {index for each in found if (index := each.get_attr("RTA_OIF"))}
 
 
-def _keep_advertisements(route: Any) -> None:
+def _keep_accepting_ra(route: Any) -> None:
     """Raise `accept_ra` from 1 to 2 on the interfaces with an IPv6 default route.
 
     With 1, the host loses its router-advertised default route once forwarding is enabled.
@@ -187,26 +189,26 @@ def _keep_advertisements(route: Any) -> None:
 
 
 def _ensure_bridge(route: Any, bridge: Bridge) -> None:
-    if not _find(bridge.name):
-        _add(route, bridge.name, "bridge", address=bridge.mac)
-    _configure(route, bridge.name, bridge.addresses, bridge.mtu, bridge.mac)
+    if not _find_ifindex(bridge.name):
+        _add_link(route, bridge.name, "bridge", address=bridge.mac)
+    _configure_link(route, bridge.name, bridge.addresses, bridge.mtu, bridge.mac)
 
 
 def _ensure_vxlan(route: Any, vxlan: Vxlan) -> None:
     fixed = {
         "vxlan_id": vxlan.vni,
-        "vxlan_link": _index(vxlan.underlay),
+        "vxlan_link": _require_ifindex(vxlan.underlay),
         "vxlan_local" if vxlan.local.version == 4 else "vxlan_local6": str(vxlan.local),
         "vxlan_port": vxlan.port,
         "vxlan_learning": int(vxlan.learning),
         **({"vxlan_gbp": True} if vxlan.gbp else {}),
     }
-    index = _find(vxlan.name)
+    index = _find_ifindex(vxlan.name)
     if index and _vxlan_options(route.get_links(index)[0]) != fixed:
         route.link("del", index=index)
-    if not _find(vxlan.name):
-        _add(route, vxlan.name, "vxlan", address=vxlan.mac, **fixed)
-    _configure(route, vxlan.name, [ip_interface(vxlan.address)], vxlan.mtu, vxlan.mac)
+    if not _find_ifindex(vxlan.name):
+        _add_link(route, vxlan.name, "vxlan", address=vxlan.mac, **fixed)
+    _configure_link(route, vxlan.name, [ip_interface(vxlan.address)], vxlan.mtu, vxlan.mac)
 
 
 def _vxlan_options(link: Any) -> dict[str, Any]:
@@ -223,14 +225,14 @@ def _vxlan_options(link: Any) -> dict[str, Any]:
 
 
 def _ensure_wireguard(route: Any, wireguard: Wireguard) -> None:
-    if not _find(wireguard.name):
-        _add(route, wireguard.name, "wireguard")
+    if not _find_ifindex(wireguard.name):
+        _add_link(route, wireguard.name, "wireguard")
     if not shutil.which("wg"):
         raise HostError("the wireguard backend needs the program wg: install wireguard-tools")
-    _configure(route, wireguard.name, [ip_interface(wireguard.address)], wireguard.mtu)
+    _configure_link(route, wireguard.name, [ip_interface(wireguard.address)], wireguard.mtu)
 
 
-def _add(route: Any, name: str, kind: str, **options: Any) -> None:
+def _add_link(route: Any, name: str, kind: str, **options: Any) -> None:
     try:
         route.link("add", ifname=name, kind=kind, **options)
     except NetlinkError as error:
@@ -239,11 +241,11 @@ def _add(route: Any, name: str, kind: str, **options: Any) -> None:
         raise HostError(f"this kernel has no {kind} devices: install its module {kind}") from error
 
 
-def _configure(
+def _configure_link(
     route: Any, name: str, wanted: Sequence[IpInterface], mtu: int, mac: MacAddress | None = None
 ) -> None:
     """Give a device its hardware address, MTU and one address of each family, and set it up."""
-    index = _index(name)
+    index = _require_ifindex(name)
     link = route.get_links(index)[0]
     if mac and link.get_attr("IFLA_ADDRESS") != mac:
         route.link("set", index=index, address=mac)
@@ -271,13 +273,13 @@ def _remove_tunnels(route: Any, keep: Collection[str]) -> None:
                 route.link("del", index=index)
 
 
-def _read(_route: Any, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
-    return read_tables(underlay.address.version, *_indices(underlay, tunnel))
+def _read(_route: Any, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
+    return read_tables(underlay.address.version, *_ifindexes(underlay, tunnel))
 
 
 def _apply(_route: Any, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
-    apply_ops(ops, *_indices(underlay, tunnel))
+    apply_ops(ops, *_ifindexes(underlay, tunnel))
 
 
-def _indices(underlay: Underlay, tunnel: Tunnel | None) -> tuple[int, int]:
-    return _index(underlay.interface), _index(tunnel.name) if tunnel else 0
+def _ifindexes(underlay: Underlay, tunnel: Tunnel | None) -> tuple[int, int]:
+    return _require_ifindex(underlay.interface), _require_ifindex(tunnel.name) if tunnel else 0

@@ -18,7 +18,7 @@ from wherry.api.families import IpAddress, IpNetwork
 from wherry.api.objects import Node, ObjectMeta, View
 from wherry.api.times import format_time, parse_time
 from wherry.overlay.devices import vtep_mac
-from wherry.overlay.network import VXLAN, WIREGUARD, Backend, Network, overlap
+from wherry.overlay.network import VXLAN, WIREGUARD, BackendConfig, PodNetwork, overlap
 
 LIFETIME_S = 24 * 3600.0
 RENEW_AFTER_S = 3600.0
@@ -45,7 +45,7 @@ class SubnetLease(View, frozen=True):
     expiration: str = msgspec.field(name="Expiration", default="")
     node: str = ""
 
-    def of_version(self, version: int) -> tuple[str, BackendData]:
+    def for_ip_version(self, version: int) -> tuple[str, BackendData]:
         """Return the public address and the backend's data for one IP version."""
         if version == 4:
             return self.public_ip, self.backend_data
@@ -57,7 +57,7 @@ def lease_name(subnets: Iterable[IpNetwork]) -> str:
     return "&".join(f"{subnet.network_address}-{subnet.prefixlen}" for subnet in subnets)
 
 
-def parse_name(name: str) -> tuple[IpNetwork, ...]:
+def parse_lease_name(name: str) -> tuple[IpNetwork, ...]:
     """Parse a SubnetLease name such as `10.244.1.0-24` into subnets; () if it is invalid."""
     try:
         return tuple(map(ip_network, name.replace("-", "/").split("&")))
@@ -66,14 +66,14 @@ def parse_name(name: str) -> tuple[IpNetwork, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class Keep:
+class KeepLease:
     """The allocation result that the node already holds `lease`, and keeps it."""
 
     lease: SubnetLease
 
 
 @dataclass(frozen=True, slots=True)
-class Take:
+class TakeSubnet:
     """The allocation result to lease `subnet`, after deleting the old lease `reclaim` if set."""
 
     subnet: IpNetwork
@@ -81,17 +81,17 @@ class Take:
 
 
 @dataclass(frozen=True, slots=True)
-class Exhausted:
+class SubnetsExhausted:
     """No subnet is free: each is leased to a node that exists or may return."""
 
     subnets: int
 
 
-Choice = Keep | Take | Exhausted
+Choice = KeepLease | TakeSubnet | SubnetsExhausted
 
 
 def allocate(
-    network: Network,
+    network: PodNetwork,
     leases: Iterable[SubnetLease],
     *,
     node: str,
@@ -116,29 +116,30 @@ def allocate(
         nodes: Names of the nodes that exist.
         now: Epoch seconds.
     """
-    held = {s: lease for lease in leases for s in parse_name(lease.metadata.name)}
+    held = {s: lease for lease in leases for s in parse_lease_name(lease.metadata.name)}
     usable = [
-        (s, held[s]) for s in sorted(filter(network.leases, held), key=network.ranges[0].number)
+        (s, held[s])
+        for s in sorted(filter(network.is_leasable, held), key=network.ranges[0].subnet_index)
     ]
     if kept := next((lease for _, lease in usable if lease.node == node), None):
-        return Keep(kept)
+        return KeepLease(kept)
     orphans = [(s, lease) for s, lease in usable if lease.node not in nodes]
     same_host = [s for s, lease in orphans if lease.public_ip == public_ip]
     for subnet in (*preferred, *same_host):
         if subnet in same_host:
-            return Take(subnet, held[subnet])
-        if network.leases(subnet) and not _taken(network.paired(subnet), held):
-            return Take(subnet)
-    free = (s for s in network.subnets() if not _taken(network.paired(s), held))
+            return TakeSubnet(subnet, held[subnet])
+        if network.is_leasable(subnet) and not _is_taken(network.dual_stack_subnets(subnet), held):
+            return TakeSubnet(subnet)
+    free = (s for s in network.subnets() if not _is_taken(network.dual_stack_subnets(s), held))
     if found := next(free, None):
-        return Take(found)
+        return TakeSubnet(found)
     expired = [(s, lease) for s, lease in orphans if lease.node and expires_at(lease) <= now]
     if expired:
-        return Take(*min(expired, key=lambda found: expires_at(found[1])))
-    return Exhausted(network.count)
+        return TakeSubnet(*min(expired, key=lambda found: expires_at(found[1])))
+    return SubnetsExhausted(network.max_nodes)
 
 
-def _taken(subnets: Sequence[IpNetwork], held: Collection[IpNetwork]) -> bool:
+def _is_taken(subnets: Sequence[IpNetwork], held: Collection[IpNetwork]) -> bool:
     if any(subnet in held for subnet in subnets):
         return True
     # Leases of another length remain from before a change of the configuration.
@@ -159,7 +160,7 @@ def renewal_due(lease: SubnetLease, now: float) -> bool:
 
 
 def lease_attributes(
-    backend: Backend, public_ips: Sequence[IpAddress], public_key: str = ""
+    backend: BackendConfig, public_ips: Sequence[IpAddress], public_key: str = ""
 ) -> dict[str, Any]:
     """Return flannel's `LeaseAttrs` of a host that has one address for each family."""
     found: dict[str, Any] = {"BackendType": backend.type}

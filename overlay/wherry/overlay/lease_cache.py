@@ -12,12 +12,12 @@ from wherry.api import kinds
 from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
 from wherry.overlay.devices import Underlay
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import SubnetLease
-from wherry.overlay.network import Network, NetworkConfig, parse_network
+from wherry.overlay.network import NetworkConfig, PodNetwork, parse_network
 from wherry.overlay.plan import HostOptions
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class OverlayConfig:
     settle_s: float = 0.5
 
 
-class Views:
+class OverlayInformers:
     """The overlay's informers for NetworkConfig, SubnetLeases and its own Node.
 
     `changed` is called after each change of any of these objects.
@@ -75,13 +75,13 @@ class Views:
             for informer in self._all:
                 tasks.create_task(informer.run(), name=f"overlay-{informer.kind.plural}")
 
-    async def synced(self) -> None:
+    async def wait_synced(self) -> None:
         """Wait until all the overlay's informers have completed their first list."""
         for informer in self._all:
             await informer.synced.wait()
 
 
-class LastKnown(msgspec.Struct, frozen=True):
+class CheckpointData(msgspec.Struct, frozen=True):
     """The content of the overlay's checkpoint file; `node_uid` is "" until the Node was seen."""
 
     config: NetworkConfig | None = None
@@ -90,7 +90,7 @@ class LastKnown(msgspec.Struct, frozen=True):
     leases: list[SubnetLease] = []
 
 
-class Memory:
+class LeaseCheckpoint:
     """The overlay's checkpoint of leases and NetworkConfig, for starting without masters.
 
     Args:
@@ -98,18 +98,18 @@ class Memory:
         changed: Called when `known` has changed.
     """
 
-    def __init__(self, file: File, changed: Callable[[], None]) -> None:
-        self.known = self._saved = LastKnown()
+    def __init__(self, file: AtomicFile, changed: Callable[[], None]) -> None:
+        self.known = self._saved = CheckpointData()
         self._file = file
         self._changed = changed
 
-    def recall(self) -> None:
+    def load_checkpoint(self) -> None:
         """Load the checkpoint file into `known`; an undecodable file counts as missing."""
         raw = self._file.load()
         if raw is None:
             return
         try:
-            self.known = self._saved = msgspec.json.decode(raw, type=LastKnown)
+            self.known = self._saved = msgspec.json.decode(raw, type=CheckpointData)
         except msgspec.DecodeError as error:
             log.warning("last known state cannot be read: %s", error)
             return
@@ -118,9 +118,9 @@ class Memory:
         )
         self._changed()
 
-    def remember(self, views: Views, own: SubnetLease, node: Node | None) -> None:
+    def save_checkpoint(self, views: OverlayInformers, own: SubnetLease, node: Node | None) -> None:
         """Checkpoint the name of this node's lease, the NetworkConfig and the Node's uid."""
-        self._keep(
+        self._update_and_save(
             msgspec.structs.replace(
                 self.known,
                 config=views.configs.get(CONFIG_NAME),
@@ -129,17 +129,17 @@ class Memory:
             )
         )
 
-    def leases(self, views: Views) -> Sequence[SubnetLease]:
+    def leases(self, views: OverlayInformers) -> Sequence[SubnetLease]:
         """Return all SubnetLeases: the informer's once it has synced, else the checkpoint's.
 
         New leases are saved before they are used.
         """
         if views.leases.synced.is_set():
             told = sorted(views.leases.values(), key=lambda lease: lease.metadata.name)
-            self._keep(msgspec.structs.replace(self.known, leases=told))
+            self._update_and_save(msgspec.structs.replace(self.known, leases=told))
         return self.known.leases
 
-    def _keep(self, known: LastKnown) -> None:
+    def _update_and_save(self, known: CheckpointData) -> None:
         if known != self.known:
             self.known = known
             self._changed()
@@ -151,7 +151,7 @@ class Memory:
                 log.warning("last known state not saved: %s", error)
 
 
-def network_of(config: NetworkConfig | None, backend: str) -> Network | None:
+def network_from_config(config: NetworkConfig | None, backend: str) -> PodNetwork | None:
     """Parse `config`, with `backend` overriding its backend type; None without a config.
 
     Raises:
@@ -165,16 +165,18 @@ def network_of(config: NetworkConfig | None, backend: str) -> Network | None:
     return parse_network(config)
 
 
-async def underlays_of(network: Network, config: OverlayConfig, kernel: Kernel) -> list[Underlay]:
+async def find_underlays(
+    network: PodNetwork, config: OverlayConfig, kernel: Kernel
+) -> list[Underlay]:
     """Return the underlay of each family; IPv6 uses IPv4's interface unless its address is given."""
-    found = [await kernel.underlay(config.interface, config.public_ip)]
+    found = [await kernel.find_underlay(config.interface, config.public_ip)]
     if len(network.ranges) > 1:
         interface = config.interface if config.public_ipv6 else found[0].interface
-        found.append(await kernel.underlay(interface, config.public_ipv6, 6))
+        found.append(await kernel.find_underlay(interface, config.public_ipv6, 6))
     return found
 
 
-async def wait(event: asyncio.Event, timeout_s: float) -> None:
+async def wait_for_event(event: asyncio.Event, timeout_s: float) -> None:
     """Wait until `event` is set or `timeout_s` seconds have passed."""
     try:
         async with asyncio.timeout(timeout_s):

@@ -17,8 +17,8 @@ BACKENDS = (VXLAN, HOST_GW, WIREGUARD)
 _VXLAN_PORT = 8472
 
 
-class Backend(View, frozen=True):
-    """The `Backend` section of flannel's net-conf.json: how packets travel between hosts.
+class BackendConfig(View, frozen=True):
+    """The `BackendConfig` section of flannel's net-conf.json: how packets travel between hosts.
 
     `mtu` is the underlay's MTU; 0 means that of the interface.
     """
@@ -55,96 +55,103 @@ class NetworkConfig(View, frozen=True):
     ipv6_subnet_len: int = msgspec.field(name="IPv6SubnetLen", default=64)
     ipv6_subnet_min: str = msgspec.field(name="IPv6SubnetMin", default="")
     ipv6_subnet_max: str = msgspec.field(name="IPv6SubnetMax", default="")
-    backend: Backend = msgspec.field(name="Backend", default_factory=Backend)
+    backend: BackendConfig = msgspec.field(name="Backend", default_factory=BackendConfig)
 
 
 @dataclass(frozen=True, slots=True)
-class Range:
+class SubnetRange:
     """The pod addresses of one family: `count` subnets may be leased, beginning with `first`."""
 
     cidr: IpNetwork
     first: IpNetwork
     count: int
 
-    def subnet(self, number: int) -> IpNetwork:
+    def subnet_at(self, number: int) -> IpNetwork:
         """Return the node subnet with index `number`, counting from 0 at `first`."""
         address = int(self.first.network_address) + number * self.first.num_addresses
         return type(self.first)((address, self.first.prefixlen))
 
-    def number(self, subnet: IpNetwork) -> int:
+    def subnet_index(self, subnet: IpNetwork) -> int:
         """Return the index of a node subnet in this range, counting from 0 at `first`."""
         distance = int(subnet.network_address) - int(self.first.network_address)
         return distance // self.first.num_addresses
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class PodNetwork:
     """The validated pod network; `ranges` has IPv4 and then, with dual stack, IPv6."""
 
-    ranges: tuple[Range, ...]
-    backend: Backend
+    ranges: tuple[SubnetRange, ...]
+    backend: BackendConfig
 
     @property
-    def count(self) -> int:
+    def max_nodes(self) -> int:
         """Return how many nodes can lease a subnet: the minimum over the IP families."""
         return min(each.count for each in self.ranges)
 
     def subnets(self) -> Iterator[IpNetwork]:
         """Yield every IPv4 subnet that may be leased, from the lowest."""
-        return map(self.ranges[0].subnet, range(self.count))
+        return map(self.ranges[0].subnet_at, range(self.max_nodes))
 
-    def leases(self, subnet: IpNetwork) -> bool:
+    def is_leasable(self, subnet: IpNetwork) -> bool:
         """Tell whether the IPv4 `subnet` is a node subnet that may be leased in this network."""
         ipv4 = self.ranges[0]
-        return subnet.prefixlen == ipv4.first.prefixlen and 0 <= ipv4.number(subnet) < self.count
+        return (
+            subnet.prefixlen == ipv4.first.prefixlen
+            and 0 <= ipv4.subnet_index(subnet) < self.max_nodes
+        )
 
-    def paired(self, subnet: IpNetwork) -> tuple[IpNetwork, ...]:
+    def dual_stack_subnets(self, subnet: IpNetwork) -> tuple[IpNetwork, ...]:
         """Return a subnet for each family: the n-th of IPv4 is leased with the n-th of IPv6."""
-        number = self.ranges[0].number(subnet)
-        return tuple(each.subnet(number) for each in self.ranges)
+        number = self.ranges[0].subnet_index(subnet)
+        return tuple(each.subnet_at(number) for each in self.ranges)
 
 
-def parse_network(config: NetworkConfig) -> Network:
+def parse_network(config: NetworkConfig) -> PodNetwork:
     """Validate a NetworkConfig, and return the pod network with its subnet ranges.
 
     Raises:
         ConfigError: it cannot work; says which field.
     """
     if config.backend.type not in BACKENDS:
-        raise _refused(f"Backend.Type must be {' or '.join(BACKENDS)}, not {config.backend.type!r}")
-    ranges = [_range("", config.network, config.subnet_len, config.subnet_min, config.subnet_max)]
+        raise _config_error(
+            f"Backend.Type must be {' or '.join(BACKENDS)}, not {config.backend.type!r}"
+        )
+    ranges = [
+        _parse_range("", config.network, config.subnet_len, config.subnet_min, config.subnet_max)
+    ]
     if config.enable_ipv6:
         bounds = (config.ipv6_subnet_min, config.ipv6_subnet_max)
-        ranges.append(_range("IPv6", config.ipv6_network, config.ipv6_subnet_len, *bounds))
-    return Network(tuple(ranges), config.backend)
+        ranges.append(_parse_range("IPv6", config.ipv6_network, config.ipv6_subnet_len, *bounds))
+    return PodNetwork(tuple(ranges), config.backend)
 
 
-def _range(prefix: str, network: str, length: int, lowest: str, highest: str) -> Range:
+def _parse_range(prefix: str, network: str, length: int, lowest: str, highest: str) -> SubnetRange:
     try:
         cidr = ip_network(network)
     except ValueError as error:
-        raise _refused(f"{prefix}Network: {error}") from error
+        raise _config_error(f"{prefix}Network: {error}") from error
     longest = cidr.max_prefixlen - 2
     if not cidr.prefixlen < length <= longest:
         allowed = f"{cidr.prefixlen + 1} to {longest}"
-        raise _refused(f"{prefix}SubnetLen must be {allowed} in {cidr}, not {length}")
+        raise _config_error(f"{prefix}SubnetLen must be {allowed} in {cidr}, not {length}")
     size = 1 << (cidr.max_prefixlen - length)
-    first = _bound(lowest or str(cidr[size]), f"{prefix}SubnetMin", cidr, size)
-    last = _bound(highest or str(cidr[-size]), f"{prefix}SubnetMax", cidr, size)
-    return Range(cidr, type(cidr)((first, length)), max(0, (last - first) // size + 1))
+    first = _parse_subnet_bound(lowest or str(cidr[size]), f"{prefix}SubnetMin", cidr, size)
+    last = _parse_subnet_bound(highest or str(cidr[-size]), f"{prefix}SubnetMax", cidr, size)
+    return SubnetRange(cidr, type(cidr)((first, length)), max(0, (last - first) // size + 1))
 
 
-def _bound(text: str, field: str, cidr: IpNetwork, size: int) -> int:
+def _parse_subnet_bound(text: str, field: str, cidr: IpNetwork, size: int) -> int:
     try:
         address = ip_address(text)
     except ValueError as error:
-        raise _refused(f"{field}: {error}") from error
+        raise _config_error(f"{field}: {error}") from error
     if address not in cidr or int(address) % size:
-        raise _refused(f"{field} {text} is not a subnet of {cidr}")
+        raise _config_error(f"{field} {text} is not a subnet of {cidr}")
     return int(address)
 
 
-def _refused(why: str) -> ConfigError:
+def _config_error(why: str) -> ConfigError:
     return ConfigError(f"network configuration: {why}")
 
 

@@ -4,7 +4,7 @@ r"""The overlay component: holds this node's lease, and keeps the host as the le
                         \--allocate--> own lease, renewed each hour
 
 Two loops share one view of the world (`lease_cache.py`). `LeaseHolder` makes sure that the API server
-has our lease; `_program` makes sure that the host has what the leases say: after every change,
+has our lease; `_program_loop` makes sure that the host has what the leases say: after every change,
 when the kernel reports one, and every `resync_s`, reading the actual tables back each time. What
 was known last is kept in a file: a host that boots while every master is dead programs itself
 from it, and nothing is taken away until an API server has answered. `Prober` then tries whether
@@ -22,20 +22,34 @@ from wherry.api.errors import ConfigError
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.events import EventRecorder
-from wherry.host.file import File
-from wherry.host.iptables import Iptables, ensure
+from wherry.host.file import AtomicFile
+from wherry.host.iptables import Iptables, ensure_chains
 from wherry.host.netlink import HostEvents
 from wherry.host.thread import HostError
 from wherry.overlay.diff import diff
 from wherry.overlay.holder import LeaseHolder
 from wherry.overlay.kernel import Kernel
-from wherry.overlay.lease import parse_name
-from wherry.overlay.lease_cache import Memory, OverlayConfig, Views, network_of, underlays_of, wait
+from wherry.overlay.lease import parse_lease_name
+from wherry.overlay.lease_cache import (
+    LeaseCheckpoint,
+    OverlayConfig,
+    OverlayInformers,
+    find_underlays,
+    network_from_config,
+    wait_for_event,
+)
 from wherry.overlay.network import WIREGUARD
-from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file, with_chained
-from wherry.overlay.probe import Finding, Packets, Prober
+from wherry.overlay.plan import (
+    CNI_FILE,
+    OWNED_CHAINS,
+    HostNetworkPlan,
+    plan_host_network,
+    preferred_cni_file,
+    with_chained_plugins,
+)
+from wherry.overlay.probe import PacketSender, ProbeFinding, Prober
 from wherry.overlay.rtnetlink import RefusedEntryError
-from wherry.overlay.wireguard_key import key_pair
+from wherry.overlay.wireguard_key import load_or_create_key_pair
 
 log = logging.getLogger(__name__)
 
@@ -52,14 +66,16 @@ class OverlayFiles:
         cni_names: Lists the directory of `cni`.
     """
 
-    state: File
-    cni: File
-    subnet_env: File
-    key: File
+    state: AtomicFile
+    cni: AtomicFile
+    subnet_env: AtomicFile
+    key: AtomicFile
     cni_names: Callable[[], Iterable[str]] = tuple
 
 
-async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]) -> None:
+async def program_host(
+    wanted: HostNetworkPlan, kernel: Kernel, iptables: Mapping[int, Iptables]
+) -> None:
     """Give the host the plan's devices, tables and rules; `iptables` is keyed by IP version.
 
     Raises:
@@ -70,8 +86,8 @@ async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]
     await kernel.ensure_tunnels([f.tunnel for f in wanted.families if f.tunnel is not None])
     await kernel.ensure_bridge(wanted.bridge)
     for family in wanted.families:
-        await kernel.prepare(family.underlay)
-        await ensure(iptables[family.subnet.version], family.rules, owned=OWNED_CHAINS)
+        await kernel.enable_forwarding(family.underlay)
+        await ensure_chains(iptables[family.subnet.version], family.rules, owned=OWNED_CHAINS)
         if ops := diff(family.tables, await kernel.read(family.underlay, family.tunnel)):
             log.info("kernel entries: %d changes", len(ops))
             try:
@@ -91,7 +107,7 @@ class Overlay:
         api: Api,
         kernel: Kernel,
         iptables: Mapping[int, Iptables],
-        packets: Packets,
+        packets: PacketSender,
         files: OverlayFiles,
         events: HostEvents,
         clock: Clock,
@@ -108,15 +124,15 @@ class Overlay:
         self._refused: set[str] = set()
         self._cni_used = CNI_FILE
         self._recorder = EventRecorder(api, clock, "overlay", config.node, rng=rng)
-        self._prober = Prober(packets, self._report)
+        self._prober = Prober(packets, self._report_finding)
         self._program_wake = asyncio.Event()
-        self._views = Views(api, config.node, rng, self._changed)
-        self._memory = Memory(files.state, self._program_wake.set)
+        self._views = OverlayInformers(api, config.node, rng, self._on_change)
+        self._memory = LeaseCheckpoint(files.state, self._program_wake.set)
         self._holder = LeaseHolder(
             config, api, kernel, files.key, self._views, self._memory, clock, rng
         )
 
-    def not_ready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return why this node's pod network is not ready; None once the host is programmed."""
         if self._programmed:
             return None
@@ -124,16 +140,16 @@ class Overlay:
 
     async def run(self) -> None:
         """Hold the lease and keep the host programmed, until cancelled."""
-        self._memory.recall()
+        self._memory.load_checkpoint()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._views.run(), name="overlay-views")
             tasks.create_task(self._holder.run(), name="overlay-hold")
-            tasks.create_task(self._program(), name="overlay-program")
+            tasks.create_task(self._program_loop(), name="overlay-program")
             tasks.create_task(self._watch_host(), name="overlay-host")
             tasks.create_task(self._prober.run(), name="overlay-probe")
             tasks.create_task(self._recorder.run(), name="overlay-events")
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         self._holder.wake()
         self._program_wake.set()
 
@@ -141,10 +157,10 @@ class Overlay:
 
     async def _watch_host(self) -> None:
         while True:
-            await self._events.changed()
+            await self._events.wait_for_change()
             self._program_wake.set()
 
-    async def _program(self) -> None:
+    async def _program_loop(self) -> None:
         backoff = Backoff(self._rng, first_s=1.0, most_s=self._config.resync_s)
         while True:
             wait_s = self._config.resync_s
@@ -156,37 +172,43 @@ class Overlay:
             except (HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
                 self._problem = str(error)
-                self._report(Finding("PodNetworkFailed", f"host not configured: {error}"))
-            await wait(self._program_wake, wait_s)
+                self._report_finding(
+                    ProbeFinding("PodNetworkFailed", f"host not configured: {error}")
+                )
+            await wait_for_event(self._program_wake, wait_s)
 
     async def _program_once(self) -> bool:
         """Configure the host from the known leases; return False while this node has none."""
-        network = network_of(self._memory.known.config, self._config.backend)
+        network = network_from_config(self._memory.known.config, self._config.backend)
         own = self._memory.known.own
         if network is None or not own:
             return False
-        underlays = await underlays_of(network, self._config, self._kernel)
+        underlays = await find_underlays(network, self._config, self._kernel)
         leases = self._memory.leases(self._views)
-        private_key = key_pair(self._files.key)[0] if network.backend.type == WIREGUARD else ""
-        wanted = plan(
-            network, parse_name(own), leases, underlays, self._config.options, private_key
+        private_key = (
+            load_or_create_key_pair(self._files.key)[0] if network.backend.type == WIREGUARD else ""
         )
-        self._complain(wanted)
+        wanted = plan_host_network(
+            network, parse_lease_name(own), leases, underlays, self._config.options, private_key
+        )
+        self._report_plan_problems(wanted)
         try:
-            await program(wanted, self._kernel, self._iptables)
+            await program_host(wanted, self._kernel, self._iptables)
         except RefusedEntryError:
-            self._admit_pods(wanted)  # one peer's bad lease must not keep every new node NotReady
+            self._write_cni_files(
+                wanted
+            )  # one peer's bad lease must not keep every new node NotReady
             raise
-        self._admit_pods(wanted)
+        self._write_cni_files(wanted)
         return True
 
-    def _admit_pods(self, wanted: Plan) -> None:
-        _replace(self._files.subnet_env, wanted.subnet_env)
-        _replace(self._files.cni, with_chained(wanted.cni, self._files.cni.load()))
+    def _write_cni_files(self, wanted: HostNetworkPlan) -> None:
+        _save_if_changed(self._files.subnet_env, wanted.subnet_env)
+        _save_if_changed(self._files.cni, with_chained_plugins(wanted.cni, self._files.cni.load()))
         self._programmed = True
-        self._prober.follow(wanted)
+        self._prober.update_paths(wanted)
 
-    def _complain(self, wanted: Plan) -> None:
+    def _report_plan_problems(self, wanted: HostNetworkPlan) -> None:
         """Report refused leases and a foreign CNI configuration, each only once.
 
         A refused lease is logged without an Event, because every node sees the same lease.
@@ -201,10 +223,10 @@ class Overlay:
                 "it delegates to ours, pods get addresses that other nodes cannot reach; "
                 "remove that file, or switch Wherry's pod network off with --disable overlay"
             )
-            self._report(Finding("ForeignCNIConfig", message))
+            self._report_finding(ProbeFinding("ForeignCNIConfig", message))
         self._cni_used = used
 
-    def _report(self, finding: Finding) -> None:
+    def _report_finding(self, finding: ProbeFinding) -> None:
         level = logging.INFO if finding.type == "Normal" else logging.WARNING
         log.log(level, "%s", finding.message)
         # `kubectl describe node` looks for events whose uid is the node's name, as the kubelet's.
@@ -212,6 +234,6 @@ class Overlay:
         self._recorder.event(node, finding.type, finding.reason, finding.message)
 
 
-def _replace(file: File, data: bytes) -> None:
+def _save_if_changed(file: AtomicFile, data: bytes) -> None:
     if file.load() != data:
         file.save(data)

@@ -23,7 +23,7 @@ _SIOCETHTOOL: Final = 0x8946
 _ETHTOOL_STXCSUM: Final = 0x17
 
 
-class SocketPackets:
+class SocketPacketSender:
     """Sends probe packets on sockets opened by `host`; waits `timeout_s` for each answer."""
 
     def __init__(self, host: HostThread, timeout_s: float = 1.0) -> None:
@@ -33,15 +33,19 @@ class SocketPackets:
     async def ping(self, address: IpAddress, size: int) -> bool:
         """Tell whether `address` answers an unfragmented ICMP echo request of `size` bytes."""
         protocol = socket.IPPROTO_ICMP if address.version == 4 else socket.IPPROTO_ICMPV6
-        return await self._ask(address, socket.SOCK_RAW, protocol, partial(_echo, size=size))
+        return await self._probe_with_retries(
+            address, socket.SOCK_RAW, protocol, partial(_exchange_icmp_echo, size=size)
+        )
 
-    async def datagram(self, address: IpAddress, *, offload: bool) -> bool:
+    async def probe_udp(self, address: IpAddress, *, offload: bool) -> bool:
         """Tell whether a UDP datagram reaches a closed port at `address` with a valid checksum.
 
         Only then does the peer answer "port unreachable". With `offload` the device computes the
         checksum, otherwise the kernel.
         """
-        return await self._ask(address, socket.SOCK_DGRAM, 0, partial(_knock, offload=offload))
+        return await self._probe_with_retries(
+            address, socket.SOCK_DGRAM, 0, partial(_send_to_closed_port, offload=offload)
+        )
 
     async def set_offload(self, device: str, *, on: bool) -> None:
         """Turn transmit checksum offload of `device` on or off, by an ethtool ioctl."""
@@ -53,7 +57,7 @@ class SocketPackets:
             except OSError as error:
                 raise HostError(f"checksum offload of {device}: {error.strerror}") from error
 
-    async def _ask(
+    async def _probe_with_retries(
         self,
         address: IpAddress,
         kind: int,
@@ -79,7 +83,7 @@ class SocketPackets:
             raise HostError(f"cannot open a socket: {error.strerror}") from error
 
 
-async def _echo(link: socket.socket, size: int) -> None:
+async def _exchange_icmp_echo(link: socket.socket, size: int) -> None:
     ipv4 = link.family == socket.AF_INET
     request, reply, ip_header = (8, 0, 20) if ipv4 else (128, 129, 40)
     # The size is the identifier, and the rest is zeros, so the checksum is a sum of two words.
@@ -94,7 +98,7 @@ async def _echo(link: socket.socket, size: int) -> None:
             return
 
 
-async def _knock(link: socket.socket, *, offload: bool) -> None:
+async def _send_to_closed_port(link: socket.socket, *, offload: bool) -> None:
     with suppress(ConnectionRefusedError):
         if offload:
             link.send(b"wherry")

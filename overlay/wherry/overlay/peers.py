@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from wherry.api.families import IpAddress, IpNetwork
 from wherry.overlay.devices import Underlay
-from wherry.overlay.lease import BackendData, SubnetLease, parse_name
-from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, Backend, Range, overlap
+from wherry.overlay.lease import BackendData, SubnetLease, parse_lease_name
+from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, BackendConfig, SubnetRange, overlap
 
 _MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 _NO_MAC = "00:00:00:00:00:00"
@@ -19,7 +19,7 @@ _KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class OverlayPeer:
     """Another node of the overlay network, as reached in one IP family.
 
     Attributes:
@@ -39,13 +39,13 @@ class Peer:
 
 def find_peers(
     leases: Iterable[SubnetLease],
-    pods: Range,
+    pods: SubnetRange,
     own_subnet: IpNetwork,
     underlay: Underlay,
-    backend: Backend,
-) -> tuple[list[Peer], dict[str, str]]:
+    backend: BackendConfig,
+) -> tuple[list[OverlayPeer], dict[str, str]]:
     """Return the peers in the family of `pods`, and the node of each refusal, by its message."""
-    found = _Peers(pods, own_subnet, underlay, backend)
+    found = _PeerCollector(pods, own_subnet, underlay, backend)
     oldest_first = sorted(
         leases, key=lambda lease: (lease.metadata.creation_timestamp or "", lease.metadata.name)
     )
@@ -57,9 +57,11 @@ def find_peers(
     return found.peers, refused
 
 
-class _Peers:
-    def __init__(self, pods: Range, own: IpNetwork, underlay: Underlay, backend: Backend) -> None:
-        self.peers: list[Peer] = []
+class _PeerCollector:
+    def __init__(
+        self, pods: SubnetRange, own: IpNetwork, underlay: Underlay, backend: BackendConfig
+    ) -> None:
+        self.peers: list[OverlayPeer] = []
         self._cidr = pods.cidr
         self._own = own
         self._own_ip = underlay.public_ip
@@ -71,27 +73,29 @@ class _Peers:
     def add(self, lease: SubnetLease) -> str:
         """Add the lease's node to `peers`; return why the lease is refused, else ""."""
         version = self._own.version
-        subnet = next((s for s in parse_name(lease.metadata.name) if s.version == version), None)
+        subnet = next(
+            (s for s in parse_lease_name(lease.metadata.name) if s.version == version), None
+        )
         if subnet is None:
             return f"its name is not an IPv{version} subnet"
         if subnet == self._own:
             return ""
-        text, data = lease.of_version(version)
+        text, data = lease.for_ip_version(version)
         try:
             public_ip = type(self._own_ip)(text.partition("%")[0])
         except ValueError:
             return f"PublicIP {text!r} is not an IPv{version} address"
         if lease.backend_type != self._backend.type:
             return f"its backend is {lease.backend_type!r}, this node's {self._backend.type!r}"
-        peer = Peer(lease.node, subnet, public_ip, *self._tunnel_end(public_ip, data))
-        why = self._unreachable(peer, data) or self._conflict(peer)
+        peer = OverlayPeer(lease.node, subnet, public_ip, *self._tunnel_endpoint(public_ip, data))
+        why = self._why_unreachable(peer, data) or self._why_conflicting(peer)
         if not why:
             self.peers.append(peer)
             self._subnets.add(subnet)
             self._hosts[peer.identity] = public_ip
         return why
 
-    def _tunnel_end(self, public_ip: IpAddress, data: BackendData) -> tuple[str, int]:
+    def _tunnel_endpoint(self, public_ip: IpAddress, data: BackendData) -> tuple[str, int]:
         backend = self._backend
         port = backend.udp_port(public_ip.version)
         if backend.type == WIREGUARD:
@@ -100,7 +104,7 @@ class _Peers:
             return "", 0
         return data.vtep_mac.lower(), port
 
-    def _unreachable(self, peer: Peer, data: BackendData) -> str:
+    def _why_unreachable(self, peer: OverlayPeer, data: BackendData) -> str:
         backend, host = self._backend, peer.public_ip
         broadcast = host == self._segment.broadcast_address and self._segment.num_addresses > 2
         if broadcast or host.is_multicast or host.is_unspecified:
@@ -123,7 +127,7 @@ class _Peers:
                 return f"its VNI is {data.vni}, this node's {backend.vni}"
         return ""
 
-    def _conflict(self, peer: Peer) -> str:
+    def _why_conflicting(self, peer: OverlayPeer) -> str:
         subnet = peer.subnet
         if peer.public_ip == self._own_ip:
             return f"PublicIP {peer.public_ip} is this node's own"

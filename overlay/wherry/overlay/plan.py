@@ -27,10 +27,10 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import IpAddress, IpNetwork
 from wherry.host.ruleset import Chain, Jump, RuleSet
 from wherry.overlay.devices import Bridge, MacAddress, Tunnel, Underlay, Vxlan, Wireguard, vtep_mac
-from wherry.overlay.diff import Tables, desired_tables, wireguard_tables
+from wherry.overlay.diff import ForwardingTables, desired_tables, wireguard_tables
 from wherry.overlay.lease import SubnetLease
-from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, Backend, Network
-from wherry.overlay.peers import Peer, find_peers
+from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, BackendConfig, PodNetwork
+from wherry.overlay.peers import OverlayPeer, find_peers
 
 _OVERHEAD = {VXLAN: {4: 50, 6: 70}, WIREGUARD: {4: 80, 6: 80}, HOST_GW: {4: 0, 6: 0}}
 """Bytes of headers by IP version. VXLAN: IP 20 or 40, UDP 8, VXLAN 8, inner Ethernet 14."""
@@ -66,7 +66,7 @@ class HostOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Family:
+class FamilyPlan:
     """The desired tunnel, peers, routes and iptables rules of this host for one IP family."""
 
     network: IpNetwork
@@ -74,30 +74,30 @@ class Family:
     underlay: Underlay
     tunnel: Tunnel | None
     overhead: int
-    peers: Sequence[Peer]
-    tables: Tables
+    peers: Sequence[OverlayPeer]
+    tables: ForwardingTables
     rules: RuleSet
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class HostNetworkPlan:
     """The desired network state of this host; `refused` says why leases were left out."""
 
-    families: Sequence[Family]
+    families: Sequence[FamilyPlan]
     bridge: Bridge
     cni: bytes
     subnet_env: bytes
     refused: Sequence[str]
 
 
-def plan(
-    network: Network,
+def plan_host_network(
+    network: PodNetwork,
     subnets: Sequence[IpNetwork],
     leases: Collection[SubnetLease],
     underlays: Sequence[Underlay],
     options: HostOptions,
     private_key: str = "",
-) -> Plan:
+) -> HostNetworkPlan:
     """Compute everything that the host needs to take part in the pod network.
 
     Args:
@@ -117,23 +117,29 @@ def plan(
         )
     backend, mac = network.backend, vtep_mac(underlays[0].public_ip)
     mtu = _pod_mtu(backend, underlays)
-    families, refused = list[Family](), list[str]()
+    families, refused = list[FamilyPlan](), list[str]()
     for pods, subnet, underlay in zip(network.ranges, subnets, underlays, strict=True):
         peers, why = find_peers(leases, pods, subnet, underlay, backend)
         refused += why
         tunnel: Tunnel | None
         if backend.type == WIREGUARD:
-            tunnel = _wireguard(backend, subnet, mtu, peers, private_key)
+            tunnel = _wireguard_device(backend, subnet, mtu, peers, private_key)
             tables = wireguard_tables(pods.cidr)
         else:
-            tunnel = _vxlan(backend, subnet, mtu, underlay, mac) if backend.type == VXLAN else None
+            tunnel = (
+                _vxlan_device(backend, subnet, mtu, underlay, mac)
+                if backend.type == VXLAN
+                else None
+            )
             tables = desired_tables(peers)
         senders = [peer.public_ip for peer in peers if peer.port]
         rules = host_rules(pods.cidr, subnet, backend.udp_port(subnet.version), senders, options)
         overhead = _OVERHEAD[backend.type][subnet.version]
-        families.append(Family(pods.cidr, subnet, underlay, tunnel, overhead, peers, tables, rules))
+        families.append(
+            FamilyPlan(pods.cidr, subnet, underlay, tunnel, overhead, peers, tables, rules)
+        )
     gateways = tuple(ip_interface(f"{subnet[1]}/{subnet.prefixlen}") for subnet in subnets)
-    return Plan(
+    return HostNetworkPlan(
         families=families,
         # The scheme of the CNI plugins for a hardware address: 0a:58 and the IPv4 address.
         bridge=Bridge(BRIDGE, MacAddress(f"0a:58:{gateways[0].packed.hex(':')}"), gateways, mtu),
@@ -143,7 +149,7 @@ def plan(
     )
 
 
-def _pod_mtu(backend: Backend, underlays: Sequence[Underlay]) -> int:
+def _pod_mtu(backend: BackendConfig, underlays: Sequence[Underlay]) -> int:
     """Return the pods' MTU, which must fit the tunnel of every family: a pod has one interface."""
     most = backend.mtu if backend.mtu > 0 else _LARGEST_PACKET
     mtu = min(min(u.mtu, most) - _OVERHEAD[backend.type][u.address.version] for u in underlays)
@@ -155,8 +161,8 @@ def _pod_mtu(backend: Backend, underlays: Sequence[Underlay]) -> int:
     return mtu
 
 
-def _vxlan(
-    backend: Backend, subnet: IpNetwork, mtu: int, underlay: Underlay, mac: MacAddress
+def _vxlan_device(
+    backend: BackendConfig, subnet: IpNetwork, mtu: int, underlay: Underlay, mac: MacAddress
 ) -> Vxlan:
     return Vxlan(
         name=f"flannel.{backend.vni}" if subnet.version == 4 else f"flannel-v6.{backend.vni}",
@@ -172,11 +178,15 @@ def _vxlan(
     )
 
 
-def _wireguard(
-    backend: Backend, subnet: IpNetwork, mtu: int, peers: Iterable[Peer], private_key: str
+def _wireguard_device(
+    backend: BackendConfig,
+    subnet: IpNetwork,
+    mtu: int,
+    peers: Iterable[OverlayPeer],
+    private_key: str,
 ) -> Wireguard:
     ipv4, port = subnet.version == 4, backend.udp_port(subnet.version)
-    by_key = defaultdict[str, list[Peer]](list)  # a renamed node has two leases for a while
+    by_key = defaultdict[str, list[OverlayPeer]](list)  # a renamed node has two leases for a while
     for peer in peers:
         by_key[peer.identity].append(peer)
     lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {port}"]
@@ -232,7 +242,9 @@ def host_rules(
         chains={
             Chain("nat", "FLANNEL-POSTRTG"): masquerade if options.masquerade else (),
             Chain("filter", "FLANNEL-FWD"): accept if options.forward_rules else (),
-            Chain("filter", TUNNEL_CHAIN): tuple(f"-s {s} -j ACCEPT" for s in _collapse(peers)),
+            Chain("filter", TUNNEL_CHAIN): tuple(
+                f"-s {s} -j ACCEPT" for s in _collapse_addresses(peers)
+            ),
             Chain("filter", _PROBE_CHAIN): (f"-s {network} -j ACCEPT",),
         },
         jumps=(
@@ -244,7 +256,7 @@ def host_rules(
     )
 
 
-def _collapse(addresses: Iterable[IpAddress]) -> list[IpNetwork]:
+def _collapse_addresses(addresses: Iterable[IpAddress]) -> list[IpNetwork]:
     """Return the fewest ranges that hold exactly these addresses."""
     found: list[IpNetwork] = []
     ordered = enumerate(sorted(set(addresses), key=int))
@@ -281,10 +293,10 @@ def cni_config(subnets: Sequence[IpNetwork], mtu: int, data_dir: str) -> bytes:
             {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True},
         ],
     }
-    return _formatted(conflist)
+    return _format_conflist(conflist)
 
 
-def with_chained(ours: bytes, found: bytes | None) -> bytes:
+def with_chained_plugins(ours: bytes, found: bytes | None) -> bytes:
     """Return the CNI conflist `ours`, plus the plugins that add-ons chained into `found`.
 
     Istio and Linkerd append an entry to the list and watch the file. Such entries keep their
@@ -307,10 +319,10 @@ def with_chained(ours: bytes, found: bytes | None) -> bytes:
     if [entry for entry in chain if entry["type"] in own] != desired["plugins"]:
         chain = desired["plugins"] + [entry for entry in named if entry["type"] not in own]
     desired["plugins"] = chain
-    return found if desired == actual else _formatted(desired)
+    return found if desired == actual else _format_conflist(desired)
 
 
-def _formatted(conflist: object) -> bytes:
+def _format_conflist(conflist: object) -> bytes:
     return msgspec.json.format(msgspec.json.encode(conflist), indent=2) + b"\n"
 
 
@@ -319,7 +331,7 @@ def preferred_cni_file(names: Iterable[str]) -> str:
     return min([CNI_FILE, *(n for n in names if n.endswith((".conf", ".conflist", ".json")))])
 
 
-def subnet_env(families: Iterable[Family], mtu: int, *, masquerade: bool) -> bytes:
+def subnet_env(families: Iterable[FamilyPlan], mtu: int, *, masquerade: bool) -> bytes:
     """Return the content of flannel's subnet.env, with each subnet as gateway/prefix."""
     text = ""
     for family in families:

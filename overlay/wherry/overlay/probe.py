@@ -19,9 +19,9 @@ from typing import Final, Protocol
 
 from wherry.api.families import IpAddress
 from wherry.host.thread import HostError
-from wherry.overlay.lease_cache import wait
-from wherry.overlay.peers import Peer
-from wherry.overlay.plan import Plan
+from wherry.overlay.lease_cache import wait_for_event
+from wherry.overlay.peers import OverlayPeer
+from wherry.overlay.plan import HostNetworkPlan
 
 log = logging.getLogger(__name__)
 _PEERS: Final = 4
@@ -32,14 +32,14 @@ _ROUTINE_S: Final = 600.0
 OFFLOAD_DISABLED: Final = "ChecksumOffloadDisabled"
 
 
-class Packets(Protocol):
+class PacketSender(Protocol):
     """Sends test packets, repeating lost ones a few times. Every method raises `HostError`."""
 
     async def ping(self, address: IpAddress, size: int) -> bool:
         """Tell whether an ICMP echo request in one IP packet of `size` bytes is answered."""
         ...
 
-    async def datagram(self, address: IpAddress, *, offload: bool) -> bool:
+    async def probe_udp(self, address: IpAddress, *, offload: bool) -> bool:
         """Tell whether a UDP datagram arrives intact; `offload` leaves its checksum to the device."""
         ...
 
@@ -49,14 +49,14 @@ class Packets(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Path:
+class ProbePath:
     """The pod network path to one peer that is probed.
 
     `device` is the tunnel ("" for none), `mtu` the pods' MTU, and `overhead` the tunnel's header
     size in bytes.
     """
 
-    peer: Peer
+    peer: OverlayPeer
     device: str
     mtu: int
     overhead: int
@@ -66,7 +66,7 @@ class Path:
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class ProbeFinding:
     """An overlay problem or recovery, to be reported as an Event about the Node."""
 
     reason: str
@@ -74,7 +74,7 @@ class Finding:
     type: str = "Warning"
 
 
-def paths(plan: Plan) -> list[Path]:
+def paths_to_probe(plan: HostNetworkPlan) -> list[ProbePath]:
     """Return the paths to probe: per IP family, the four peers with the next higher subnets."""
     found = []
     for family in plan.families:
@@ -83,28 +83,28 @@ def paths(plan: Plan) -> list[Path]:
         for distance in sorted(ring)[:_PEERS]:
             peer = ring[distance]
             device = family.tunnel.name if family.tunnel and peer.port else ""
-            found.append(Path(peer, device, plan.bridge.mtu, family.overhead if device else 0))
+            found.append(ProbePath(peer, device, plan.bridge.mtu, family.overhead if device else 0))
     return found
 
 
-async def probe(path: Path, packets: Packets) -> Finding | None:
+async def probe(path: ProbePath, packets: PacketSender) -> ProbeFinding | None:
     """Test reachability, MTU and checksums of `path`; return a Finding, or None if all work."""
     gateway = path.peer.subnet[1]
     if not await packets.ping(gateway, _SMALL):
-        return Finding("PodNetworkUnreachable", await _unreachable(path, packets))
+        return ProbeFinding("PodNetworkUnreachable", await _diagnose_unreachable(path, packets))
     if not await packets.ping(gateway, path.mtu):
         passes, lost = _SMALL, path.mtu
         while lost - passes > 1:
             size = (passes + lost) // 2
             passes, lost = (size, lost) if await packets.ping(gateway, size) else (passes, size)
-        return Finding(
+        return ProbeFinding(
             "PodNetworkMTU",
             f"packets to {path} are lost above {passes} bytes, but pods have an MTU of {path.mtu}: "
             f"set Backend.MTU to {passes + path.overhead} in NetworkConfig config, "
             "then recreate the pods",
         )
     if path.device and await _repair_offload(gateway, path.device, packets):
-        return Finding(
+        return ProbeFinding(
             OFFLOAD_DISABLED,
             f"packets to {path} had wrong checksums: switched off tx-checksum-ip-generic on "
             f"{path.device}, which costs throughput",
@@ -112,7 +112,7 @@ async def probe(path: Path, packets: Packets) -> Finding | None:
     return None
 
 
-async def _unreachable(path: Path, packets: Packets) -> str:
+async def _diagnose_unreachable(path: ProbePath, packets: PacketSender) -> str:
     host = path.peer.public_ip
     if not await packets.ping(host, _SMALL):
         return f"neither {path} nor its host {host} answers a ping: it is down, or filters ICMP"
@@ -124,15 +124,15 @@ async def _unreachable(path: Path, packets: Packets) -> str:
     return f"{path} answers no ping, but its host {host} does: {advice}"
 
 
-async def _repair_offload(gateway: IpAddress, device: str, packets: Packets) -> bool:
+async def _repair_offload(gateway: IpAddress, device: str, packets: PacketSender) -> bool:
     """Disable checksum offload on `device` if that fixes UDP; return whether it did."""
     for _ in range(2):  # twice, because a wrong conclusion costs most of the throughput
-        if await packets.datagram(gateway, offload=True):
+        if await packets.probe_udp(gateway, offload=True):
             return False
-        if not await packets.datagram(gateway, offload=False):
+        if not await packets.probe_udp(gateway, offload=False):
             return False  # the peer's firewall drops both
     await packets.set_offload(device, on=False)
-    helped = await packets.datagram(gateway, offload=True)
+    helped = await packets.probe_udp(gateway, offload=True)
     if not helped:
         await packets.set_offload(device, on=True)
     return helped
@@ -145,42 +145,48 @@ class Prober:
     minutes.
     """
 
-    def __init__(self, packets: Packets, report: Callable[[Finding], None]) -> None:
+    def __init__(self, packets: PacketSender, report: Callable[[ProbeFinding], None]) -> None:
         self._packets = packets
         self._report = report
-        self._paths: list[Path] = []
-        self._failing: dict[Path, Finding] = {}
-        self._reported: dict[Path, Finding] = {}
+        self._paths: list[ProbePath] = []
+        self._failing: dict[ProbePath, ProbeFinding] = {}
+        self._reported: dict[ProbePath, ProbeFinding] = {}
         self._wake = asyncio.Event()
 
-    def follow(self, plan: Plan) -> None:
+    def update_paths(self, plan: HostNetworkPlan) -> None:
         """Set the paths to probe from `plan`, and wake the prober if they have changed."""
-        if (now := paths(plan)) != self._paths:
+        if (now := paths_to_probe(plan)) != self._paths:
             self._paths = now
             self._wake.set()
 
     async def run(self) -> None:
         """Probe until cancelled."""
         while True:
-            await wait(self._wake, _RETRY_S if self._failing else _ROUTINE_S)
+            await wait_for_event(self._wake, _RETRY_S if self._failing else _ROUTINE_S)
             await asyncio.sleep(_SETTLE_S)  # the peers program their side at the same time
             self._wake.clear()
             before, self._failing = self._failing, {}
             self._reported = {p: f for p, f in self._reported.items() if p in self._paths}
             try:
                 for path in self._paths:
-                    self._judge(path, await probe(path, self._packets), before.get(path))
+                    self._report_fault_or_recovery(
+                        path, await probe(path, self._packets), before.get(path)
+                    )
             except HostError as error:
                 log.warning("paths not probed: %s", error)
 
-    def _judge(self, path: Path, found: Finding | None, before: Finding | None) -> None:
+    def _report_fault_or_recovery(
+        self, path: ProbePath, found: ProbeFinding | None, before: ProbeFinding | None
+    ) -> None:
         """Report a fault once it is `found` twice in a row, and report the later recovery.
 
         A single failure may only mean that the peer is still starting.
         """
         if found is None:
             if self._reported.pop(path, None):
-                self._report(Finding("PodNetworkReachable", f"{path} is reachable again", "Normal"))
+                self._report(
+                    ProbeFinding("PodNetworkReachable", f"{path} is reachable again", "Normal")
+                )
         elif found.reason == OFFLOAD_DISABLED:
             self._report(found)
         else:

@@ -16,7 +16,7 @@ from typing import Final
 
 from wherry.host.thread import HostError
 from wherry.overlay.devices import MacAddress
-from wherry.overlay.diff import Delete, Fdb, Neigh, Op, Put, Route, Tables
+from wherry.overlay.diff import DeleteEntry, Fdb, ForwardingTables, Neigh, Op, PutEntry, SubnetRoute
 
 ROUTE_PROTOCOL: Final = 119
 FAMILY: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
@@ -47,38 +47,40 @@ class RefusedEntryError(HostError):
     """The kernel refused a route, neighbour or FDB entry; the other entries were applied."""
 
 
-def read_tables(version: int, underlay: int, tunnel: int) -> Tables:
+def read_tables(version: int, underlay: int, tunnel: int) -> ForwardingTables:
     """Read the overlay's routes, neighbours and FDB entries of one IP `version`.
 
     `underlay` and `tunnel` are interface indexes; `tunnel` is 0 if there is none.
     """
-    tables = Tables({}, {}, {route.dst: route for route in _routes(version, underlay, tunnel)})
+    tables = ForwardingTables(
+        {}, {}, {route.dst: route for route in _dump_routes(version, underlay, tunnel)}
+    )
     if tunnel:
-        for mac, address in _neighbours(FAMILY[version], tunnel):
+        for mac, address in _dump_neighbours(FAMILY[version], tunnel):
             ip = ip_address(address)
             tables.neigh[ip] = Neigh(ip, mac)
-        for mac, address in _neighbours(socket.AF_BRIDGE, tunnel):
+        for mac, address in _dump_neighbours(socket.AF_BRIDGE, tunnel):
             tables.fdb[mac] = Fdb(mac, ip_address(address))
     return tables
 
 
-def _routes(version: int, underlay: int, tunnel: int) -> Iterator[Route]:
+def _dump_routes(version: int, underlay: int, tunnel: int) -> Iterator[SubnetRoute]:
     for body in _dump(_RTM_GETROUTE, _RTMSG.pack(FAMILY[version], 0, 0, 0, 0, 0, 0)):
         _, length, table, protocol, _, kind, _ = _RTMSG.unpack_from(body)
         if (table, kind) != (_RT_TABLE_MAIN, _RTN_UNICAST) or protocol == _RTPROT_KERNEL:
             continue
-        found = _attributes(body, _RTMSG.size)
+        found = _parse_attributes(body, _RTMSG.size)
         direct = protocol == ROUTE_PROTOCOL and found.get(_RTA_OIF) == _INT.pack(underlay)
         if length and (direct or found.get(_RTA_OIF) == _INT.pack(tunnel)):
             gateway = ip_address(found[_RTA_GATEWAY]) if _RTA_GATEWAY in found else None
-            yield Route(ip_network((found[_RTA_DST], length)), gateway, direct)
+            yield SubnetRoute(ip_network((found[_RTA_DST], length)), gateway, direct)
 
 
-def _neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, bytes]]:
+def _dump_neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, bytes]]:
     for body in _dump(_RTM_GETNEIGH, _NDMSG.pack(family, 0, 0, 0)):
         _, interface, state, _ = _NDMSG.unpack_from(body)
         if interface == tunnel and state & _NUD_PERMANENT:
-            found = _attributes(body, _NDMSG.size)
+            found = _parse_attributes(body, _NDMSG.size)
             if _NDA_DST in found and _NDA_LLADDR in found:
                 yield MacAddress(found[_NDA_LLADDR].hex(":")), found[_NDA_DST]
 
@@ -96,59 +98,61 @@ def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
             link.send(b"".join(_encode(op, n, underlay, tunnel) for n, op in enumerate(batch)))
             failed += [
                 f"{batch[number]}: {os.strerror(code)}"
-                for number, code in _errors(link)
-                if number < _BATCH and (isinstance(batch[number], Put) or code not in _GONE)
+                for number, code in _read_errors(link)
+                if number < _BATCH and (isinstance(batch[number], PutEntry) or code not in _GONE)
             ]
     if failed:
         raise RefusedEntryError(f"netlink: {failed[0]}")
 
 
-def _errors(link: socket.socket) -> Iterator[tuple[int, int]]:
+def _read_errors(link: socket.socket) -> Iterator[tuple[int, int]]:
     """Yield (sequence number, errno) of each netlink error queued on `link`, without waiting.
 
     The kernel handles requests inside `send`, so all their errors are queued already.
     """
     with suppress(BlockingIOError):
         while True:
-            for _, number, body in _messages(link.recv(65536, socket.MSG_DONTWAIT)):
+            for _, number, body in _parse_messages(link.recv(65536, socket.MSG_DONTWAIT)):
                 yield number, -_INT.unpack_from(body)[0]
 
 
 def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
-    put, entry = isinstance(op, Put), op.entry
+    put, entry = isinstance(op, PutEntry), op.entry
     flags = _NLM_F_CREATE | _NLM_F_REPLACE if put else 0
-    if not isinstance(entry, Route):
+    if not isinstance(entry, SubnetRoute):
         kind = _RTM_NEWNEIGH if put else _RTM_DELNEIGH
-        return _message(kind, flags, number, _neighbour(entry, tunnel))
-    body = _route(entry, underlay if entry.direct else tunnel, put=put)
-    message = _message(_RTM_NEWROUTE if put else _RTM_DELROUTE, flags, number, body)
+        return _encode_message(kind, flags, number, _encode_neighbour(entry, tunnel))
+    body = _encode_route(entry, underlay if entry.direct else tunnel, put=put)
+    message = _encode_message(_RTM_NEWROUTE if put else _RTM_DELROUTE, flags, number, body)
     if put and entry.dst.version == 6 and entry.gateway and not entry.direct:
         # IPv6 refuses an onlink gateway while a route leads to it through another device, as after
         # host-gw. The number beyond the batch says that this deletion may fail.
-        direct = Delete(Route(entry.dst, None, direct=True))
+        direct = DeleteEntry(SubnetRoute(entry.dst, None, direct=True))
         return _encode(direct, _BATCH, underlay, tunnel) + message
     return message
 
 
-def _neighbour(entry: Fdb | Neigh, tunnel: int) -> bytes:
+def _encode_neighbour(entry: Fdb | Neigh, tunnel: int) -> bytes:
     if isinstance(entry, Fdb):
         head, ip = _NDMSG.pack(socket.AF_BRIDGE, tunnel, _NUD_PERMANENT, _NTF_SELF), entry.dst
     else:
         head, ip = _NDMSG.pack(FAMILY[entry.ip.version], tunnel, _NUD_PERMANENT, 0), entry.ip
     mac = bytes.fromhex(entry.mac.replace(":", ""))
-    return head + _attribute(_NDA_DST, ip.packed) + _attribute(_NDA_LLADDR, mac)
+    return head + _encode_attribute(_NDA_DST, ip.packed) + _encode_attribute(_NDA_LLADDR, mac)
 
 
-def _route(route: Route, device: int, *, put: bool) -> bytes:
+def _encode_route(route: SubnetRoute, device: int, *, put: bool) -> bytes:
     dst = route.dst
     head = (FAMILY[dst.version], dst.prefixlen, _RT_TABLE_MAIN)
-    key = _attribute(_RTA_DST, dst.network_address.packed) + _attribute(_RTA_OIF, _INT.pack(device))
+    key = _encode_attribute(_RTA_DST, dst.network_address.packed) + _encode_attribute(
+        _RTA_OIF, _INT.pack(device)
+    )
     if not put:  # without the gateway: a drifted one would make the kernel miss the route
         return _RTMSG.pack(*head, 0, _RT_SCOPE_NOWHERE, 0, 0) + key
     if route.gateway is None:
         return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_LINK, _RTN_UNICAST, 0) + key
     flags = 0 if route.direct else _RTNH_F_ONLINK
-    via = _attribute(_RTA_GATEWAY, route.gateway.packed)
+    via = _encode_attribute(_RTA_GATEWAY, route.gateway.packed)
     return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_UNIVERSE, _RTN_UNICAST, flags) + key + via
 
 
@@ -158,9 +162,9 @@ def _connect() -> socket.socket:
 
 def _dump(kind: int, request: bytes) -> Iterator[bytes]:
     with _connect() as link:
-        link.send(_message(kind, _NLM_F_DUMP, 0, request))
+        link.send(_encode_message(kind, _NLM_F_DUMP, 0, request))
         while True:
-            for found, _, body in _messages(link.recv(65536)):
+            for found, _, body in _parse_messages(link.recv(65536)):
                 if found not in (_NLMSG_DONE, _NLMSG_ERROR):
                     yield body
                 elif code := -_INT.unpack_from(body)[0]:
@@ -169,17 +173,17 @@ def _dump(kind: int, request: bytes) -> Iterator[bytes]:
                     return
 
 
-def _message(kind: int, flags: int, number: int, body: bytes) -> bytes:
+def _encode_message(kind: int, flags: int, number: int, body: bytes) -> bytes:
     return (
         _NLMSGHDR.pack(_NLMSGHDR.size + len(body), kind, _NLM_F_REQUEST | flags, number, 0) + body
     )
 
 
-def _attribute(kind: int, value: bytes) -> bytes:
+def _encode_attribute(kind: int, value: bytes) -> bytes:
     return _RTATTR.pack(_RTATTR.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def _messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+def _parse_messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield type, sequence number and body of each message in a datagram."""
     at = 0
     while at < len(data):
@@ -188,7 +192,7 @@ def _messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
         at += length + -length % 4
 
 
-def _attributes(body: bytes, at: int) -> dict[int, bytes]:
+def _parse_attributes(body: bytes, at: int) -> dict[int, bytes]:
     found = {}
     while at < len(body):
         length, kind = _RTATTR.unpack_from(body, at)

@@ -3,10 +3,10 @@
 from base64 import b64decode, b64encode
 
 from wherry.api.errors import ConfigError
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 
 
-def key_pair(file: File) -> tuple[str, str]:
+def load_or_create_key_pair(file: AtomicFile) -> tuple[str, str]:
     """Return the private and the public key in base64; the file has the format of `wg genkey`.
 
     Raises:

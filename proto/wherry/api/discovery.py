@@ -29,10 +29,10 @@ def parse_served(document: bytes) -> Iterator[Served]:
         for version in group["versions"]:
             for entry in version.get("resources", ()):
                 if (entry.get("responseKind") or {}).get("kind"):  # else it only has subresources
-                    yield _served(name, version["version"], entry)
+                    yield _parse_discovery_entry(name, version["version"], entry)
 
 
-def _served(group: str, version: str, entry: Mapping[str, Any]) -> Served:
+def _parse_discovery_entry(group: str, version: str, entry: Mapping[str, Any]) -> Served:
     plural, singular = entry["resource"], entry.get("singularResource") or ""
     kind = Kind(
         group, version, entry["responseKind"]["kind"], plural, entry["scope"] == "Namespaced"

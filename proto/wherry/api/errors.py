@@ -277,7 +277,7 @@ class InsufficientStorageError(StatusError):
     reason = "InsufficientStorage"
 
 
-def is_of_another(error: StatusError) -> bool:
+def is_uid_mismatch(error: StatusError) -> bool:
     """Tell whether a patch failed because its `metadata.uid` is not the stored object's."""
     return any(cause.field == "metadata.uid" for cause in error.causes)
 
@@ -313,3 +313,7 @@ def error_from_status(status: dict[str, Any]) -> StatusError:
         causes=causes,
         retry_after_s=details.get("retryAfterSeconds", 0),
     )
+
+
+# Public name of releases up to 0.3.0.
+is_of_another = is_uid_mismatch

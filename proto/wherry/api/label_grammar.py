@@ -50,7 +50,7 @@ def parse(text: str) -> list[Parsed]:
     Raises:
         InvalidSelectorError: with what was found, and what was expected there.
     """
-    words = _Words(text)
+    words = _TokenStream(text)
     found: list[Parsed] = []
     while (word := words.next) != _END:
         if word in _SYMBOLS and word != "!":
@@ -58,7 +58,7 @@ def parse(text: str) -> list[Parsed]:
                 f"found '{word}', expected: !, identifier, or 'end of string'"
             )
         try:
-            found.append(_requirement(words))
+            found.append(_parse_requirement(words))
         except InvalidSelectorError as error:
             raise InvalidSelectorError(f"unable to parse requirement: {error}") from error
         word = words.take()
@@ -71,7 +71,7 @@ def parse(text: str) -> list[Parsed]:
     return found
 
 
-class _Words:
+class _TokenStream:
     """The token stream of a label selector; an empty token marks the end."""
 
     def __init__(self, text: str) -> None:
@@ -89,7 +89,7 @@ class _Words:
         return word
 
 
-def _requirement(words: _Words) -> Parsed:
+def _parse_requirement(words: _TokenStream) -> Parsed:
     key = words.take()
     absent = key == "!"
     if absent:
@@ -103,12 +103,14 @@ def _requirement(words: _Words) -> Parsed:
     if written not in _OPERATORS:
         raise InvalidSelectorError(f"found '{written}', expected: in, notin, =, ==, !=, gt, lt")
     op = _OPERATORS[written]
-    values = _set(words) if written in ("in", "notin") else frozenset((_value(words),))
+    values = (
+        _parse_value_set(words) if written in ("in", "notin") else frozenset((_parse_value(words),))
+    )
     _check_values(key, op, values)
     return Parsed(key, op, values)
 
 
-def _value(words: _Words) -> str:
+def _parse_value(words: _TokenStream) -> str:
     if words.next in (_END, ","):
         return ""
     if (value := words.take()) in _SYMBOLS:
@@ -116,7 +118,7 @@ def _value(words: _Words) -> str:
     return value
 
 
-def _set(words: _Words) -> frozenset[str]:
+def _parse_value_set(words: _TokenStream) -> frozenset[str]:
     """Parse the parenthesised values after `in` or `notin`; an omitted value means ""."""
     if (word := words.take()) != "(":
         raise InvalidSelectorError(f"found '{word}' expected: '('")

@@ -64,7 +64,7 @@ def cpu_millicores(text: str) -> int:
 
 
 @lru_cache(maxsize=2048)
-def whole(text: str) -> int:
+def parse_whole_units(text: str) -> int:
     """Parse a quantity into whole units (bytes of memory, number of pods), rounded up."""
     return _ceil(parse_quantity(text))
 
@@ -88,3 +88,7 @@ def format_bytes(count: int) -> str:
 
 def _ceil(value: Fraction) -> int:
     return -(-value.numerator // value.denominator)
+
+
+# Public name of releases up to 0.3.0.
+whole = parse_whole_units

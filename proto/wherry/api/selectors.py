@@ -38,9 +38,9 @@ class Requirement:
             case "!exists":
                 return value is None
             case _:
-                return self._compares(value)
+                return self._matches_numeric_bound(value)
 
-    def _compares(self, value: str | None) -> bool:
+    def _matches_numeric_bound(self, value: str | None) -> bool:
         try:
             number, bound = int(value or ""), int(next(iter(self.values)))
         except ValueError:
@@ -67,25 +67,27 @@ class LabelSelector:
         grouped: dict[tuple[str, str], list[frozenset[str]]] = {}
         for one in self.requirements:
             grouped.setdefault((one.key, one.op), []).append(one.values)
-        return tuple(Requirement(key, op, _merge(op, of)) for (key, op), of in grouped.items())
+        return tuple(
+            Requirement(key, op, _merge_values(op, of)) for (key, op), of in grouped.items()
+        )
 
     def __bool__(self) -> bool:
         return bool(self.requirements)
 
 
-def _merge(op: str, values: Sequence[frozenset[str]]) -> frozenset[str]:
+def _merge_values(op: str, values: Sequence[frozenset[str]]) -> frozenset[str]:
     match op:
         case "in":
             return frozenset.intersection(*values)
         case "gt":
-            return max(values, key=_bound)
+            return max(values, key=_numeric_bound)
         case "lt":
-            return min(values, key=_bound)
+            return min(values, key=_numeric_bound)
         case _:
             return frozenset.union(*values)
 
 
-def _bound(values: frozenset[str]) -> int:
+def _numeric_bound(values: frozenset[str]) -> int:
     return int(next(iter(values)))
 
 
@@ -183,7 +185,7 @@ def parse_fields(text: str) -> FieldSelector:
         InvalidSelectorError: a term has no operator, or its value cannot be read.
     """
     terms = []
-    for part in filter(None, (p.strip() for p in _field_parts(text))):
+    for part in filter(None, (p.strip() for p in _split_field_terms(text))):
         found = _FIELD_TERM.fullmatch(part)
         if found is None:
             raise InvalidSelectorError(f"invalid selector: '{text}'; can't understand '{part}'")
@@ -192,6 +194,6 @@ def parse_fields(text: str) -> FieldSelector:
     return FieldSelector(tuple(terms))
 
 
-def _field_parts(text: str) -> Iterable[str]:
+def _split_field_terms(text: str) -> Iterable[str]:
     """Split at commas that are not escaped."""
     return re.findall(r"(?:[^\\,]|\\.|\\$)+", text)

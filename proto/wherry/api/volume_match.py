@@ -46,10 +46,10 @@ def candidates(
         offered = is_free(volume) and (not selector or selector.matches(volume.metadata.labels))
         if (offered or volume.names(claim.metadata)) and not mismatch(volume, claim):
             (free if offered else reserved).append(volume)
-    return sorted(reserved or free, key=_waste)
+    return sorted(reserved or free, key=_best_fit_key)
 
 
-def _waste(volume: PersistentVolume) -> tuple[int, int, str]:
+def _best_fit_key(volume: PersistentVolume) -> tuple[int, int, str]:
     return len(volume.spec.access_modes), volume.capacity_bytes, volume.metadata.name
 
 

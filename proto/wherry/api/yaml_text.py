@@ -43,7 +43,7 @@ _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenCollection:
     """A mapping or sequence whose end the parser has not reached yet."""
 
     value: dict[str, Any] | list[Any]
@@ -116,12 +116,12 @@ def decode(data: bytes) -> tuple[Any, list[str]]:
         UnreadableError: The input is not YAML, has several documents or a value that JSON cannot
             express, or exceeds `MAX_DEPTH` or `MAX_ALIASED`.
     """
-    builder = _Builder()
+    builder = _DocumentBuilder()
     try:
         for event in yaml.parse(data, Loader=_LOADER):
             builder.take(event)
     except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise UnreadableError(f"yaml: {_why(error)}") from error
+        raise UnreadableError(f"yaml: {_format_error(error)}") from error
     return builder.document, [str(repeat) for repeat in builder.repeats]
 
 
@@ -133,7 +133,7 @@ def decode_all(
     Args:
         text: The content of the file.
         as_written: Keep the spelling of scalars, so that the caller can convert them by the type
-            of their field. A scalar becomes a number or a boolean only if `spell` returns the same
+            of their field. A scalar becomes a number or a boolean only if `original_text` returns the same
             text: `12` and `true` do, while `012`, `1.10` and `yes` stay strings. Tags are ignored.
         data: The name that `text` had in release 8e0634af.
 
@@ -143,12 +143,12 @@ def decode_all(
     """
     text = text if data is None else data
     try:
-        return _documents(yaml.parse(text, Loader=_LOADER), as_written=as_written)
+        return _build_documents(yaml.parse(text, Loader=_LOADER), as_written=as_written)
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         if as_written:  # PyYAML's own parser also takes `{key:}`, which libyaml refuses
             with contextlib.suppress(yaml.YAMLError, ValueError):
-                return _documents(yaml.parse(text, Loader=yaml.SafeLoader), as_written=True)
-        why = _why_in_file(error, text) if isinstance(text, str) else _why(error)
+                return _build_documents(yaml.parse(text, Loader=yaml.SafeLoader), as_written=True)
+        why = _format_file_error(error, text) if isinstance(text, str) else _format_error(error)
         raise UnreadableError(f"yaml: {why}") from error
 
 
@@ -163,7 +163,7 @@ class _Dumper(yaml.SafeDumper):
     """Also quotes strings that kubectl, unlike PyYAML, reads as booleans or numbers: `y`, `1e3`."""
 
     def represent_str(self, data: str) -> yaml.ScalarNode:
-        style = "|" if "\n" in data else None if isinstance(guess(data), str) else "'"
+        style = "|" if "\n" in data else None if isinstance(parse_plain_scalar(data), str) else "'"
         if re.search("[\x85\u2028\u2029]", data):  # line breaks to YAML, unless they are escaped
             style = '"'
         return self.represent_scalar("tag:yaml.org,2002:str", data, style)
@@ -175,32 +175,32 @@ class _Dumper(yaml.SafeDumper):
 _Dumper.add_representer(str, _Dumper.represent_str)
 
 
-def spell(value: str | float) -> str:
+def original_text(value: str | float) -> str:
     """Return the original text of a scalar that `decode_all` has read with `as_written`."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _documents(events: Iterable[yaml.Event], *, as_written: bool) -> list[Document]:
+def _build_documents(events: Iterable[yaml.Event], *, as_written: bool) -> list[Document]:
     found: list[Document] = []
-    builder, line = _Builder(), 0
+    builder, line = _DocumentBuilder(), 0
     for event in events:
         if isinstance(event, yaml.DocumentStartEvent):
-            builder, line = _Builder(as_written=as_written), 0
+            builder, line = _DocumentBuilder(as_written=as_written), 0
         elif isinstance(event, yaml.DocumentEndEvent):
             found.append(Document(builder.document, line, builder.repeats, builder.entries))
         else:
-            line = line or _line(event)
+            line = line or _line_number(event)
             builder.take(event)
     return found
 
 
-class _Builder:
+class _DocumentBuilder:
     def __init__(self, *, as_written: bool = False) -> None:
         self.document: Any = None
         self.repeats: list[Repeat] = []
         self.entries: list[tuple[int, str, Any]] = []
         self._as_written = as_written
-        self._open: list[_Open] = []
+        self._open: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int, int]] = {}  # value, size, height
         self._size = 0
         self._aliased = 0
@@ -209,62 +209,64 @@ class _Builder:
     def take(self, event: yaml.Event) -> None:
         """Add one event of the parser to the document."""
         if isinstance(event, yaml.ScalarEvent):
-            value = _written(event) if self._as_written else _scalar(event)
+            value = _scalar_as_written(event) if self._as_written else _parse_scalar(event)
             size = 1 + len(event.value) // _NODE_CHARACTERS
             if event.anchor:
                 self._anchors[event.anchor] = (value, size, 0)
             self._size += size
-            self._add(value, event, _line(event), text=event.value)
+            self._add_value(value, event, _line_number(event), text=event.value)
         elif isinstance(event, yaml.AliasEvent):
-            self._alias(event)
+            self._resolve_alias(event)
         elif isinstance(event, yaml.MappingStartEvent | yaml.SequenceStartEvent):
-            self._begin(event)
+            self._begin_collection(event)
         elif isinstance(event, yaml.CollectionEndEvent):
-            self._end(event)
+            self._end_collection(event)
         elif isinstance(event, yaml.DocumentStartEvent):
             self._documents += 1
             if self._documents > 1:
-                raise _unreadable(event, "expected a single document in the stream")
+                raise _unreadable_error(event, "expected a single document in the stream")
 
-    def _alias(self, event: yaml.AliasEvent) -> None:
+    def _resolve_alias(self, event: yaml.AliasEvent) -> None:
         if event.anchor not in self._anchors:
-            raise _unreadable(event, f"unknown anchor '{event.anchor}' referenced")
+            raise _unreadable_error(event, f"unknown anchor '{event.anchor}' referenced")
         value, size, height = self._anchors[event.anchor]
         self._size += size
         self._aliased += size
         if self._aliased > MAX_ALIASED:
-            raise _unreadable(event, "document contains excessive aliasing")
+            raise _unreadable_error(event, "document contains excessive aliasing")
         if len(self._open) + height > MAX_DEPTH:
-            raise _unreadable(event, f"exceeded max depth of {MAX_DEPTH}")
-        self._grow(height)
-        self._add(value, event, _line(event), text=value if isinstance(value, str) else None)
+            raise _unreadable_error(event, f"exceeded max depth of {MAX_DEPTH}")
+        self._update_height(height)
+        self._add_value(
+            value, event, _line_number(event), text=value if isinstance(value, str) else None
+        )
 
-    def _begin(self, event: yaml.MappingStartEvent | yaml.SequenceStartEvent) -> None:
+    def _begin_collection(self, event: yaml.MappingStartEvent | yaml.SequenceStartEvent) -> None:
         if event.tag not in _COLLECTION_TAGS and not self._as_written:
-            raise _unreadable(event, f"cannot decode {event.tag}")
+            raise _unreadable_error(event, f"cannot decode {event.tag}")
         if len(self._open) >= MAX_DEPTH:
-            raise _unreadable(event, f"exceeded max depth of {MAX_DEPTH}")
+            raise _unreadable_error(event, f"exceeded max depth of {MAX_DEPTH}")
         if self._open and isinstance(self._open[-1].value, dict) and self._open[-1].key is None:
-            raise _unreadable(event, "invalid map key")
+            raise _unreadable_error(event, "invalid map key")
         value: dict[str, Any] | list[Any] = {} if isinstance(event, yaml.MappingStartEvent) else []
-        self._open.append(_Open(value, event.anchor, self._size, _line(event)))
+        self._open.append(_OpenCollection(value, event.anchor, self._size, _line_number(event)))
         self._size += 1
 
-    def _end(self, event: yaml.Event) -> None:
+    def _end_collection(self, event: yaml.Event) -> None:
         done = self._open.pop()
         if isinstance(done.value, dict):
             for base in done.merged:
                 done.value = {**base, **done.value}
         if done.anchor:
             self._anchors[done.anchor] = (done.value, self._size - done.size_before, done.height)
-        self._grow(done.height)
-        self._add(done.value, event, done.line, text=None)
+        self._update_height(done.height)
+        self._add_value(done.value, event, done.line, text=None)
 
-    def _grow(self, height: int) -> None:
+    def _update_height(self, height: int) -> None:
         if self._open:
             self._open[-1].height = max(self._open[-1].height, height + 1)
 
-    def _add(self, value: Any, event: yaml.Event, line: int, *, text: str | None) -> None:
+    def _add_value(self, value: Any, event: yaml.Event, line: int, *, text: str | None) -> None:
         if not self._open:
             self.document = value
             return
@@ -273,15 +275,17 @@ class _Builder:
             top.value.append(value)
         elif top.key is None:
             if text is None:
-                raise _unreadable(event, "invalid map key")
+                raise _unreadable_error(event, "invalid map key")
             top.key, top.key_line = text, line
             plain = isinstance(event, yaml.ScalarEvent) and event.implicit[0]
             top.merging = plain and text == "<<"
         else:
-            self._set(top, top.key, value, event, line)
+            self._set_mapping_key(top, top.key, value, event, line)
             top.key = None
 
-    def _set(self, top: _Open, key: str, value: Any, event: yaml.Event, line: int) -> None:
+    def _set_mapping_key(
+        self, top: _OpenCollection, key: str, value: Any, event: yaml.Event, line: int
+    ) -> None:
         if not isinstance(top.value, dict):
             return
         if len(self._open) == 1:
@@ -289,7 +293,9 @@ class _Builder:
         if top.merging:
             bases = value if isinstance(value, list) else [value]
             if not all(isinstance(base, dict) for base in bases):
-                raise _unreadable(event, "map merge requires map or sequence of maps as the value")
+                raise _unreadable_error(
+                    event, "map merge requires map or sequence of maps as the value"
+                )
             top.merged += bases
             return
         if key in top.value:
@@ -297,7 +303,7 @@ class _Builder:
         top.value[key], top.key_lines[key] = value, top.key_line
 
 
-def _why(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     """Return the parser's error message as a single line."""
     mark = getattr(error, "problem_mark", None)
     if mark is None:
@@ -306,9 +312,9 @@ def _why(error: Exception) -> str:
     return f"line {mark.line + 1}: {problem}"
 
 
-def _why_in_file(error: Exception, text: str) -> str:
+def _format_file_error(error: Exception, text: str) -> str:
     if not isinstance(error, yaml.MarkedYAMLError) or error.problem_mark is None:
-        return _why(error)
+        return _format_error(error)
     # A line without a colon is noticed only in the next one.
     lacks_colon = error.context == "while scanning a simple key" and error.context_mark
     mark, lines = lacks_colon or error.problem_mark, text.split("\n")
@@ -323,74 +329,74 @@ def _why_in_file(error: Exception, text: str) -> str:
     return f"{said}: {character!r}" if "cannot start any token" in said else said
 
 
-def _unreadable(event: yaml.Event, why: str) -> UnreadableError:
-    return UnreadableError(f"yaml: line {_line(event)}: {why}")
+def _unreadable_error(event: yaml.Event, why: str) -> UnreadableError:
+    return UnreadableError(f"yaml: line {_line_number(event)}: {why}")
 
 
-def _line(event: yaml.Event) -> int:
+def _line_number(event: yaml.Event) -> int:
     return event.start_mark.line + 1 if event.start_mark else 0
 
 
-def _written(event: yaml.ScalarEvent) -> Any:
+def _scalar_as_written(event: yaml.ScalarEvent) -> Any:
     text: str = event.value
     if event.tag is None and event.implicit[0]:
-        value = guess(text)
-        return value if value is None or spell(value) == text else text
+        value = parse_plain_scalar(text)
+        return value if value is None or original_text(value) == text else text
     if event.tag == "tag:yaml.org,2002:null":
         return None
     return text.encode("utf-16", "surrogatepass").decode("utf-16")  # joins `\ud83d\ude80`
 
 
-def _scalar(event: yaml.ScalarEvent) -> Any:
+def _parse_scalar(event: yaml.ScalarEvent) -> Any:
     text: str = event.value
     if event.tag is None and event.implicit[0]:
-        return guess(text)
+        return parse_plain_scalar(text)
     if event.tag in (None, "!", "tag:yaml.org,2002:str"):
         return text
-    return _tagged(event, text)
+    return _parse_tagged_scalar(event, text)
 
 
-def _tagged(event: yaml.ScalarEvent, text: str) -> Any:
+def _parse_tagged_scalar(event: yaml.ScalarEvent, text: str) -> Any:
     """Return the value of a scalar with a tag such as `!!int`; the text must be of that type."""
-    value = guess(text)
+    value = parse_plain_scalar(text)
     wanted = {"int": int, "float": (int, float), "bool": bool, "null": type(None)}
     name = str(event.tag).removeprefix("tag:yaml.org,2002:")
     if name == "binary":
         return text
     if name not in wanted or not isinstance(value, wanted[name]):  # type: ignore[arg-type]
-        raise _unreadable(event, f"cannot decode {event.tag} `{text}`")
+        raise _unreadable_error(event, f"cannot decode {event.tag} `{text}`")
     return value
 
 
-def guess(text: str) -> Any:
+def parse_plain_scalar(text: str) -> Any:
     """Return the value of an unquoted scalar: None, a boolean, a number, or the text itself."""
     if text in _NULL:
         return None
     if text in _TRUE or text in _FALSE:
         return text in _TRUE
     if _INT.fullmatch(text):
-        return _integer(text)
+        return _parse_integer(text)
     if _OTHER_BASE.fullmatch(text):
-        return _other_base(text)
+        return _parse_non_decimal(text)
     if _FLOAT.fullmatch(text):
-        return _number(text)
+        return _parse_float(text)
     return text
 
 
-def _integer(text: str) -> Any:
+def _parse_integer(text: str) -> Any:
     if len(text) < _LONGEST_INT:
         value = int(text.replace("_", ""))
         if -(2**63) <= value < 2**64:
             return value
-    return _number(text)
+    return _parse_float(text)
 
 
-def _number(text: str) -> Any:
+def _parse_float(text: str) -> Any:
     value = float(text.replace("_", ""))
     return text if value in (float("inf"), float("-inf")) else value
 
 
-def _other_base(text: str) -> Any:
+def _parse_non_decimal(text: str) -> Any:
     digits = text.lstrip("+-")
     if digits[1] not in "xob":
         digits = f"0o{digits[1:]}"
@@ -398,3 +404,8 @@ def _other_base(text: str) -> Any:
     if value >= 2**63:
         return text
     return -value if text.startswith("-") else value
+
+
+# Public names of releases up to 0.3.0.
+spell = original_text
+guess = parse_plain_scalar

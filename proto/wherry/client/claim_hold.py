@@ -23,10 +23,10 @@ from wherry.api.volumes.claim_hold import (
     NEXT,
     Next,
     Record,
-    annotated,
+    annotation_patch,
     next_of,
     record_of,
-    switched,
+    volume_move_patch,
 )
 from wherry.client.api import Api
 
@@ -102,42 +102,42 @@ class Hold:
         Raise `HoldBusyError` if another holder has the claim.
         """
 
-        def taken(record: Record | None) -> Record:
+        def acquire_record(record: Record | None) -> Record:
             if record is not None and record.id != self.id:
                 raise HoldBusyError(f"PVC {self.claim} is held for {record.reason}")
             return record or Record(self.id, self.reason)
 
-        meta = (await self._claim()).metadata
+        meta = (await self._get_claim()).metadata
         if meta.controller is not None and meta.controller.kind == POD.kind:
             raise HoldError(f"PVC {self.claim} is ephemeral, and would be deleted with its pod")
         if record_of(meta) is None:
-            for pod in await self._pods():
+            for pod in await self._list_pods():
                 check_stoppable(pod)
-        await self._change(taken)
+        await self._update_hold_record(acquire_record)
 
     async def renew(self, pods: list[str] | None = None) -> Record:
         """Keep the hold for another `EXPIRES_S`; raise `HoldLostError` if it is gone."""
 
-        def renewed(record: Record | None) -> Record:
+        def renew_record(record: Record | None) -> Record:
             if record is None or record.id != self.id:
-                raise self._lost()
+                raise self._hold_lost_error()
             listed = pods if record.pods is None else record.pods
             return replace(record, renewals=record.renewals + 1, pods=listed)
 
-        return await self._change(renewed) or Record()
+        return await self._update_hold_record(renew_record) or Record()
 
     async def stop_pods(self, *, force: bool = False) -> list[str]:
         """Renew the hold, delete the claim's pods, and return the names of those not gone yet.
 
         With `force` they are removed at once, which is safe only if their node is dead.
         """
-        placed = [pod for pod in await self._pods() if pod.spec.node_name]
+        placed = [pod for pod in await self._list_pods() if pod.spec.node_name]
         record = await self.renew([pod.metadata.uid for pod in placed])
         left = [pod for pod in placed if pod.metadata.uid in (record.pods or ())]
         for pod in left:
             check_stoppable(pod)
         for pod in left:
-            await self._delete(pod, force=force)
+            await self._delete_pod(pod, force=force)
         return [pod.metadata.name for pod in left]
 
     async def prepare(self, node: str, path: str, first: str = "") -> PersistentVolume:
@@ -149,58 +149,64 @@ class Hold:
         place = Next(self.id, node, labels.get(local_path.HOSTNAME, node), path, first)
         while True:
             await self.renew()
-            volume = await read_volume(self.api, await self._claim())
+            volume = await read_volume(self.api, await self._get_claim())
             if (other := next_of(volume.metadata)) is not None and other.id != self.id:
                 raise HoldBusyError(f"an earlier move of PVC {self.claim} is being cleaned up")
             if local_path.path_of(volume) == path:
                 return volume
-            if await self._patch(PERSISTENT_VOLUME, volume.metadata, annotated(NEXT, place)):
+            if await self._patch(PERSISTENT_VOLUME, volume.metadata, annotation_patch(NEXT, place)):
                 return volume
 
     async def switch(self) -> None:
         """Point the volume at the node and directory from `prepare`; the old directory stays."""
         while True:
-            volume = await read_volume(self.api, await self._claim())
+            volume = await read_volume(self.api, await self._get_claim())
             if local_path.path_of(volume).endswith(f".{self.id}"):
                 break
             place = next_of(volume.metadata)
             if place is None or place.id != self.id:
-                raise self._lost()
+                raise self._hold_lost_error()
             if left := await self.stop_pods():
                 raise HoldError(f"pod {left[0]} has not stopped yet")
-            for pod in await self._pods():  # placed by a scheduler that saw the hold late
+            for pod in await self._list_pods():  # placed by a scheduler that saw the hold late
                 if pod.spec.node_name not in ("", place.node) and pod.metadata.controller:
-                    await self._delete(pod, force=False)
-            await self._patch(PERSISTENT_VOLUME, volume.metadata, switched(place))
+                    await self._delete_pod(pod, force=False)
+            await self._patch(PERSISTENT_VOLUME, volume.metadata, volume_move_patch(place))
         node = local_path.owner(volume.metadata.annotations)
         await provision(self.api, self.namespace, self.claim, node)
 
     async def release(self) -> None:
         """Remove the claim's hold annotation so that pods can start, unless it is another's."""
         with suppress(NotFoundError):
-            await self._change(lambda record: record if record and record.id != self.id else None)
+            await self._update_hold_record(
+                lambda record: record if record and record.id != self.id else None
+            )
 
-    def _lost(self) -> HoldLostError:
+    def _hold_lost_error(self) -> HoldLostError:
         return HoldLostError(f"the hold on PVC {self.claim} has expired or was removed")
 
-    async def _claim(self) -> PersistentVolumeClaim:
+    async def _get_claim(self) -> PersistentVolumeClaim:
         return await read_claim(self.api, self.namespace, self.claim)
 
-    async def _pods(self) -> list[Pod]:
+    async def _list_pods(self) -> list[Pod]:
         return await pods_of(self.api, self.namespace, self.claim)
 
-    async def _delete(self, pod: Pod, *, force: bool) -> None:
+    async def _delete_pod(self, pod: Pod, *, force: bool) -> None:
         meta, grace_s = pod.metadata, 0 if force else None
         if force or not meta.deleting:
             with suppress(NotFoundError, ConflictError):
                 await self.api.delete(POD, meta.name, meta.namespace, uid=meta.uid, grace_s=grace_s)
 
-    async def _change(self, change: Callable[[Record | None], Record | None]) -> Record | None:
+    async def _update_hold_record(
+        self, change: Callable[[Record | None], Record | None]
+    ) -> Record | None:
         while True:
-            meta = (await self._claim()).metadata
+            meta = (await self._get_claim()).metadata
             old = record_of(meta)
             new = change(old)
-            if new == old or await self._patch(PERSISTENT_VOLUME_CLAIM, meta, annotated(HOLD, new)):
+            if new == old or await self._patch(
+                PERSISTENT_VOLUME_CLAIM, meta, annotation_patch(HOLD, new)
+            ):
                 return new
 
     async def _patch(self, kind: Kind, meta: ObjectMeta, body: dict[str, Any]) -> bool:

@@ -82,13 +82,13 @@ class StaticCredentials:
             if not token:
                 raise
         if token:
-            return _bearer(token)
+            return _bearer_header(token)
         if self.username:
             return f"Basic {base64.b64encode(f'{self.username}:{self.password}'.encode()).decode()}"
         return ""
 
 
-class _Status(msgspec.Struct, rename="camel"):
+class _ExecCredentialStatus(msgspec.Struct, rename="camel"):
     token: str | None = None
     client_certificate_data: str | None = None
     client_key_data: str | None = None
@@ -97,7 +97,7 @@ class _Status(msgspec.Struct, rename="camel"):
 
 class _ExecCredential(msgspec.Struct, rename="camel"):
     api_version: str = ""
-    status: _Status | None = None
+    status: _ExecCredentialStatus | None = None
 
 
 @dataclass(slots=True, kw_only=True, repr=False)
@@ -128,7 +128,7 @@ class ExecPlugin:
     async def _run(self) -> bytes:
         interactive = self.interactive_mode != "Never" and os.isatty(0)
         if self.interactive_mode == "Always" and not interactive:
-            raise self._error("needs a terminal as standard input (interactiveMode: Always)")
+            raise self._plugin_error("needs a terminal as standard input (interactiveMode: Always)")
         spec = {"interactive": interactive, **({"cluster": self.cluster} if self.cluster else {})}
         info = {"kind": "ExecCredential", "apiVersion": self.api_version, "spec": spec}
         try:
@@ -142,9 +142,11 @@ class ExecPlugin:
                 },
             )
         except FileNotFoundError as error:
-            raise self._error(f"was not found\n\n{self.install_hint}".strip()) from error
+            raise self._plugin_error(f"was not found\n\n{self.install_hint}".strip()) from error
         except (OSError, ValueError) as error:
-            raise self._error(f"cannot be started: {getattr(error, 'strerror', error)}") from error
+            raise self._plugin_error(
+                f"cannot be started: {getattr(error, 'strerror', error)}"
+            ) from error
         try:
             output, _ = await process.communicate()
         finally:
@@ -153,34 +155,34 @@ class ExecPlugin:
                     process.kill()
                 await process.wait()
         if process.returncode:
-            raise self._error(f"failed with exit code {process.returncode}")
+            raise self._plugin_error(f"failed with exit code {process.returncode}")
         return output
 
     def _parse(self, output: bytes) -> tuple[Credential, float | None]:
         """Return the credential in the program's output, and the time of its expiry."""
         try:
             printed = msgspec.json.decode(output, type=_ExecCredential)
-            status = printed.status or _Status()
+            status = printed.status or _ExecCredentialStatus()
             expiry = status.expiration_timestamp
             expires_s = parse_time(expiry) if expiry else None
         except (msgspec.DecodeError, ValueError) as error:
-            raise self._error(f"printed no ExecCredential: {error}") from error
+            raise self._plugin_error(f"printed no ExecCredential: {error}") from error
         if printed.api_version != self.api_version:
-            raise self._error(
+            raise self._plugin_error(
                 f"printed apiVersion {printed.api_version!r}, but the kubeconfig asks for "
                 f"{self.api_version!r}"
             )
         certificate, key = status.client_certificate_data or "", status.client_key_data or ""
         if bool(certificate) != bool(key) or not (status.token or key):
-            raise self._error("must print a token, or a client certificate with its key")
-        authorization = _bearer(status.token) if status.token else ""
+            raise self._plugin_error("must print a token, or a client certificate with its key")
+        authorization = _bearer_header(status.token) if status.token else ""
         return Credential(authorization, certificate.encode(), key.encode()), expires_s
 
-    def _error(self, problem: str) -> ConfigError:
+    def _plugin_error(self, problem: str) -> ConfigError:
         return ConfigError(f"the kubeconfig's exec plugin {self.command[0]} {problem}")
 
 
-def _bearer(token: str) -> str:
+def _bearer_header(token: str) -> str:
     if not token.strip().isprintable():
         raise ConfigError("the token has a line break or another control character")
     return f"Bearer {token.strip()}"

@@ -17,7 +17,7 @@ Each renewal is a flush of the store's disk. On a lone master nobody waits to ta
 adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
 candidates go by the duration in the Lease.
 
-`decide` is the pure rule; `LeaderElector` performs it.
+`may_acquire_lease` is the pure rule; `LeaderElector` performs it.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ class Observed:
     since_s: float
 
 
-def decide(seen: Observed, identity: str, *, now_s: float) -> bool:
+def may_acquire_lease(seen: Observed, identity: str, *, now_s: float) -> bool:
     """Tell whether the candidate `identity` may acquire or renew the leader election Lease.
 
     The candidate may if it is the holder, if the Lease has no holder, or if the Lease has been
@@ -145,11 +145,11 @@ class LeaderElector:
             began_s = self._clock.monotonic()
             if await self._try_once():
                 return began_s
-            await self._pause(began_s)
+            await self._sleep_until_retry(began_s)
 
     async def _lead_and_renew(self, lead: Callable[[], Awaitable[None]], held_s: float) -> None:
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(_call(lead), name=f"lead {self._name}")
+            work = group.create_task(_await_lead(lead), name=f"lead {self._name}")
             while not work.done():
                 renewed_s = await self._renew(held_s)
                 if renewed_s is None:
@@ -167,7 +167,7 @@ class LeaderElector:
         try:
             async with asyncio.timeout(began_s + self._renew_s - self._clock.monotonic()):
                 while not self._held_by_other():
-                    await self._pause(began_s)
+                    await self._sleep_until_retry(began_s)
                     began_s = self._clock.monotonic()
                     if await self._try_once():
                         return began_s
@@ -179,7 +179,7 @@ class LeaderElector:
         holder = self._seen.lease.spec.holder_identity if self._seen else None
         return bool(holder) and holder != self._identity
 
-    async def _pause(self, began_s: float) -> None:
+    async def _sleep_until_retry(self, began_s: float) -> None:
         """Sleep until `retry_s`, plus up to 20% jitter, has passed since `began_s`."""
         most_s = min(self._retry_s * JITTER, (self._retry_s + self._renew_s) / 2)
         due_s = began_s + self._rng.uniform(self._retry_s, most_s)
@@ -202,14 +202,16 @@ class LeaderElector:
         try:
             raw = await self._api.get(LEASE, self._name, self._namespace)
         except NotFoundError:
-            meta = self._annotated({"name": self._name})
-            body = orjson.dumps({"metadata": meta, "spec": self._spec(None, 0.0)})
+            meta = self._with_annotations({"name": self._name})
+            body = orjson.dumps({"metadata": meta, "spec": self._lease_spec(None, 0.0)})
             self._observe(await self._api.create(LEASE, body, self._namespace))
             self._rest_s = 0.0
             return True
         self._observe(raw)
         seen = self._seen
-        if seen is None or not decide(seen, self._identity, now_s=self._clock.monotonic()):
+        if seen is None or not may_acquire_lease(
+            seen, self._identity, now_s=self._clock.monotonic()
+        ):
             return False
         await self._write(seen)
         return True
@@ -217,19 +219,19 @@ class LeaderElector:
     async def _write(self, seen: Observed) -> None:
         """Write this candidate into the Lease, unless its resourceVersion has changed."""
         new = orjson.loads(seen.raw)
-        rest_s = REST_S if self._alone() else 0.0
-        new["spec"] = self._spec(seen.lease, rest_s)
-        new["metadata"] = self._annotated(new["metadata"])
+        rest_s = REST_S if self._is_only_master() else 0.0
+        new["spec"] = self._lease_spec(seen.lease, rest_s)
+        new["metadata"] = self._with_annotations(new["metadata"])
         self._observe(await self._api.update(LEASE, self._name, orjson.dumps(new), self._namespace))
         self._rest_s = rest_s
 
-    def _alone(self) -> bool:
+    def _is_only_master(self) -> bool:
         try:
             return self._masters is not None and len(self._masters.read_bytes().split()) == 1
         except OSError:
             return False
 
-    def _annotated(self, meta: dict[str, Any]) -> dict[str, Any]:
+    def _with_annotations(self, meta: dict[str, Any]) -> dict[str, Any]:
         """Return the Lease's metadata `meta` with this elector's annotations; "" removes one."""
         told = {**(meta.get("annotations") or {}), **self._annotations}
         kept = {key: value for key, value in told.items() if value}
@@ -242,7 +244,7 @@ class LeaderElector:
             since_s = self._seen.since_s
         self._seen = Observed(lease, raw, since_s)
 
-    def _spec(self, old: Lease | None, rest_s: float) -> dict[str, object]:
+    def _lease_spec(self, old: Lease | None, rest_s: float) -> dict[str, object]:
         now = format_micro_time(self._clock.now())
         mine = old is not None and old.spec.holder_identity == self._identity
         transitions = (old.spec.lease_transitions or 0) if old else 0
@@ -270,5 +272,9 @@ class LeaderElector:
         self._seen = None
 
 
-async def _call(lead: Callable[[], Awaitable[None]]) -> None:
+async def _await_lead(lead: Callable[[], Awaitable[None]]) -> None:
     await lead()
+
+
+# Public name of releases up to 0.3.0.
+decide = may_acquire_lease

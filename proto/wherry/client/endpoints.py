@@ -33,11 +33,15 @@ def expand(endpoints: Sequence[str]) -> list[str]:
     """Return the distinct API server addresses, with each `file://` entry read from disk."""
     found: list[str] = []
     for endpoint in endpoints:
-        found += _read(Path(endpoint[len(FILE) :])) if endpoint.startswith(FILE) else [endpoint]
+        found += (
+            _read_endpoints_file(Path(endpoint[len(FILE) :]))
+            if endpoint.startswith(FILE)
+            else [endpoint]
+        )
     return list(dict.fromkeys(found))
 
 
-def _read(path: Path) -> list[str]:
+def _read_endpoints_file(path: Path) -> list[str]:
     try:
         return parse_endpoints(path.read_text())
     except (OSError, UnicodeDecodeError) as error:

@@ -41,13 +41,13 @@ MESSAGE_BYTES: Final = 1024
 
 
 @dataclass(slots=True)
-class _Series:
+class _EventSeries:
     name: str
     count: int
 
 
 @dataclass(frozen=True, slots=True)
-class _Recorded:
+class _QueuedEvent:
     ref: dict[str, Any]
     type: str
     reason: str
@@ -112,15 +112,15 @@ class EventRecorder:
         self._host = host
         self._rng = rng
         self._gather_s = gather_s
-        self._queue: deque[_Recorded] = deque()
+        self._queue: deque[_QueuedEvent] = deque()
         self._dropping = False  # one warning, until the queue has been empty
         self._wake = asyncio.Event()
-        self._series: OrderedDict[int, _Series] = OrderedDict()
+        self._series: OrderedDict[int, _EventSeries] = OrderedDict()
         self._allowances: OrderedDict[int, tuple[float, float]] = OrderedDict()
 
     def event(self, ref: dict[str, Any], type_: str, reason: str, message: str) -> None:
         """Record one event; `type_` is Normal or Warning. Never blocks."""
-        if not self._allowed(ref, type_):
+        if not self._take_rate_limit_token(ref, type_):
             log.debug("event dropped, too many about %s: %s", ref.get("name"), message)
             return
         if len(self._queue) >= _QUEUE:
@@ -129,10 +129,10 @@ class EventRecorder:
             self._dropping = True
             return
         text = message.encode()[:MESSAGE_BYTES].decode(errors="ignore")
-        self._queue.append(_Recorded(ref, type_, reason, text, self._clock.now()))
+        self._queue.append(_QueuedEvent(ref, type_, reason, text, self._clock.now()))
         self._wake.set()
 
-    def _allowed(self, ref: dict[str, Any], type_: str) -> bool:
+    def _take_rate_limit_token(self, ref: dict[str, Any], type_: str) -> bool:
         """Take a token from the Event rate limit of (`ref`, `type_`); False if none is left."""
         key = hash((_object_key(ref), type_))  # many warnings must not hide what the node did
         now_s = self._clock.monotonic()
@@ -151,13 +151,13 @@ class EventRecorder:
                 self._wake.clear()
                 await self._wake.wait()
             if self._gather_s:
-                await self._write_gathered()
+                await self._write_batch()
             else:
                 await self._write_in_order([self._queue.popleft()])
 
-    async def _write_gathered(self) -> None:
+    async def _write_batch(self) -> None:
         await asyncio.sleep(self._gather_s)
-        by_series: dict[int, list[_Recorded]] = {}
+        by_series: dict[int, list[_QueuedEvent]] = {}
         for _ in range(min(len(self._queue), _MAX_GATHERED)):
             entry = self._queue.popleft()
             by_series.setdefault(entry.series, []).append(entry)
@@ -166,7 +166,7 @@ class EventRecorder:
                 tasks.create_task(self._write_in_order(entries))
         await asyncio.sleep(len(by_series) / _GATHERED_PER_S)
 
-    async def _write_in_order(self, entries: list[_Recorded]) -> None:
+    async def _write_in_order(self, entries: list[_QueuedEvent]) -> None:
         for entry in entries:
             try:
                 await self._write(entry)
@@ -174,7 +174,7 @@ class EventRecorder:
                 log.info("event not written: %s: %s", entry.reason, error)
                 await asyncio.sleep(_REFILL_S / _BURST)
 
-    async def _write(self, entry: _Recorded) -> None:
+    async def _write(self, entry: _QueuedEvent) -> None:
         ref, key = entry.ref, entry.series
         namespace = ref.get("namespace") or "default"
         now = format_time(entry.at_s)
@@ -209,6 +209,6 @@ class EventRecorder:
             "reportingInstance": self._host,
         }
         await self._api.create(EVENT, orjson.dumps(body), namespace)
-        self._series[key] = _Series(name, 1)
+        self._series[key] = _EventSeries(name, 1)
         if len(self._series) > _REMEMBERED:
             self._series.popitem(last=False)

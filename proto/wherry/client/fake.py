@@ -53,7 +53,7 @@ class FakeApi:
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """Return the stored object as JSON, or raise `NotFoundError`; `subresource` is ignored."""
-        return orjson.dumps(self._existing(kind, namespace, name))
+        return orjson.dumps(self._require_object(kind, namespace, name))
 
     async def list(
         self,
@@ -85,7 +85,7 @@ class FakeApi:
         seen = next((i for i, h in enumerate(self._history) if h[4] > revision), len(self._history))
         while True:
             fresh, seen = self._history[seen:], len(self._history)
-            batch = [e for h in fresh if h[0] == kind and (e := _transition(h, matches))]
+            batch = [e for h in fresh if h[0] == kind and (e := _event_for_selector(h, matches))]
             if batch:
                 yield batch
             async with self._changed:
@@ -100,7 +100,7 @@ class FakeApi:
         """Create an object, or bind or evict the pod `name` if `subresource` says so."""
         given: Json = orjson.loads(body)
         if subresource:
-            return await self._act(kind, namespace, name, subresource, given)
+            return await self._apply_subresource_action(kind, namespace, name, subresource, given)
         meta = given.setdefault("metadata", {})
         self._serial += 1
         if not meta.get("name"):
@@ -124,11 +124,11 @@ class FakeApi:
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """Replace the object or its status."""
-        old = self._existing(kind, namespace, name)
+        old = self._require_object(kind, namespace, name)
         new: Json = orjson.loads(body)
         stated = new.get("metadata", {}).get("resourceVersion")
         if stated and stated != old["metadata"]["resourceVersion"]:
-            raise _conflict(kind, name)
+            raise _conflict_error(kind, name)
         self.calls.append(("update", kind.kind, name))
         return await self._replace(kind, old, new, subresource)
 
@@ -145,13 +145,13 @@ class FakeApi:
         """Apply a merge patch; other types are refused."""
         if patch_type is not PatchType.MERGE:
             raise UnsupportedMediaError(f"FakeApi takes merge patches only, not {patch_type}")
-        old = self._existing(kind, namespace, name)
+        old = self._require_object(kind, namespace, name)
         patch: Json = orjson.loads(body)
         stated = patch.get("metadata", {}).get("resourceVersion")
         if stated and stated != old["metadata"]["resourceVersion"]:
-            raise _conflict(kind, name)
+            raise _conflict_error(kind, name)
         self.calls.append(("patch", kind.kind, name))
-        return await self._replace(kind, old, _merge(old, patch), subresource)
+        return await self._replace(kind, old, _merge_patch(old, patch), subresource)
 
     async def apply(
         self,
@@ -180,11 +180,11 @@ class FakeApi:
         propagation: str = "",
     ) -> bytes:
         """Delete an object; with finalizers, or as a bound pod, it only becomes terminating."""
-        old = self._existing(kind, namespace, name)
+        old = self._require_object(kind, namespace, name)
         if (uid or old["metadata"]["uid"]) != old["metadata"]["uid"]:
-            raise _conflict(kind, name)
+            raise _conflict_error(kind, name)
         if revision and revision != old["metadata"]["resourceVersion"]:
-            raise _conflict(kind, name)
+            raise _conflict_error(kind, name)
         self.calls.append(("delete", kind.kind, name))
         graceful = kind.kind == "Pod" and old.get("spec", {}).get("nodeName") and grace_s != 0
         extra = {"Foreground": "foregroundDeletion", "Orphan": "orphan"}.get(propagation)
@@ -213,18 +213,18 @@ class FakeApi:
             await self.delete(kind, obj["metadata"]["name"], namespace, propagation=propagation)
         return ""
 
-    async def _act(
+    async def _apply_subresource_action(
         self, kind: Kind, namespace: str, name: str, subresource: str, given: Json
     ) -> bytes:
-        old = self._existing(kind, namespace, name)
+        old = self._require_object(kind, namespace, name)
         self.calls.append((subresource, kind.kind, name))
         if subresource == "eviction":
             return await self.delete(kind, name, namespace)
         if subresource != "binding":
             raise NotFoundError(f"FakeApi has no subresource {subresource}")
         if old.get("spec", {}).get("nodeName"):
-            raise _conflict(kind, name)
-        new = _merge(old, {"spec": {"nodeName": given["target"]["name"]}})
+            raise _conflict_error(kind, name)
+        new = _merge_patch(old, {"spec": {"nodeName": given["target"]["name"]}})
         return await self._store(kind, EventType.MODIFIED, new)
 
     async def _replace(self, kind: Kind, old: Json, new: Json, subresource: str) -> bytes:
@@ -262,7 +262,7 @@ class FakeApi:
         meta = obj["metadata"]
         old = self._objects[kind].pop((meta.get("namespace", ""), meta["name"]))
         self._revision += 1
-        gone = _merge(obj, {"metadata": {"resourceVersion": str(self._revision)}})
+        gone = _merge_patch(obj, {"metadata": {"resourceVersion": str(self._revision)}})
         await self._record(kind, EventType.DELETED, gone, old)
         return orjson.dumps(gone)
 
@@ -271,7 +271,7 @@ class FakeApi:
         async with self._changed:
             self._changed.notify_all()
 
-    def _existing(self, kind: Kind, namespace: str, name: str) -> Json:
+    def _require_object(self, kind: Kind, namespace: str, name: str) -> Json:
         found = self._objects.get(kind, {}).get((namespace if kind.namespaced else "", name))
         if found is None:
             message = f'{kind.qualified} "{name}" not found'
@@ -290,18 +290,18 @@ class _Matcher:
         return (
             self._namespace in ("", meta.get("namespace", ""))
             and self._labels.matches(meta.get("labels") or {})
-            and self._fields.matches(lambda path: _field(obj, path))
+            and self._fields.matches(lambda path: _field_value(obj, path))
         )
 
 
-def _field(obj: Mapping[str, Any], path: str) -> str:
+def _field_value(obj: Mapping[str, Any], path: str) -> str:
     value: Any = obj
     for part in path.split("."):
         value = value.get(part) if isinstance(value, Mapping) else None
     return "" if value is None else str(value)
 
 
-def _transition(
+def _event_for_selector(
     entry: tuple[Kind, EventType, Json, Json | None, int], matches: _Matcher
 ) -> WatchEvent | None:
     """Turn a change into the event that a watcher with a selector gets."""
@@ -314,7 +314,7 @@ def _transition(
     return WatchEvent(event, orjson.dumps(new), revision)
 
 
-def _conflict(kind: Kind, name: str) -> ConflictError:
+def _conflict_error(kind: Kind, name: str) -> ConflictError:
     message = (
         f'Operation cannot be fulfilled on {kind.qualified} "{name}": the object has been '
         "modified; please apply your changes to the latest version and try again"
@@ -322,7 +322,7 @@ def _conflict(kind: Kind, name: str) -> ConflictError:
     return ConflictError(message, name=name, kind=kind.plural, group=kind.group)
 
 
-def _merge(old: Any, patch: Any) -> Any:
+def _merge_patch(old: Any, patch: Any) -> Any:
     """Apply a JSON merge patch (RFC 7386)."""
     if not isinstance(patch, dict):
         return patch
@@ -331,5 +331,5 @@ def _merge(old: Any, patch: Any) -> Any:
         if value is None:
             merged.pop(key, None)
         else:
-            merged[key] = _merge(merged.get(key), value)
+            merged[key] = _merge_patch(merged.get(key), value)
     return merged

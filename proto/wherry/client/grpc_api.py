@@ -131,7 +131,10 @@ class GrpcApi:
     ) -> bytes:
         """Return the object, read linearizably."""
         request = pb.GetRequest(
-            resource=_resource(kind), namespace=namespace, name=name, subresource=subresource
+            resource=_resource_message(kind),
+            namespace=namespace,
+            name=name,
+            subresource=subresource,
         )
         reply: pb.ObjectReply = await self._read("Get", request)
         return reply.object
@@ -149,7 +152,7 @@ class GrpcApi:
     ) -> ObjectList:
         """Return a page of objects, or without `limit` all of them, fetched in 4 MiB messages."""
         request = pb.ListRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             labels=labels,
             fields=fields,
@@ -178,7 +181,7 @@ class GrpcApi:
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """Yield changes after `revision`; ends when the server drains or certificates are renewed."""
         request = pb.WatchRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             labels=labels,
             fields=fields,
@@ -194,14 +197,14 @@ class GrpcApi:
                 ]
                 await server.look()
         except asyncio.CancelledError:
-            if not link.given_up or _cancelled():
+            if not link.given_up or _is_task_cancelled():
                 raise
         except grpc.aio.AioRpcError as failure:
             error = translate(failure, server.address)
             if isinstance(error, LostError):
                 await self._servers.leave(server, silent="ping timeout" in str(error))
                 raise UnavailableError(str(error)) from failure
-            if not (isinstance(error, UnauthorizedError) and await _outdated(server, link)):
+            if not (isinstance(error, UnauthorizedError) and await _is_link_retired(server, link)):
                 raise error from failure
         finally:
             call.cancel()
@@ -212,7 +215,7 @@ class GrpcApi:
     ) -> bytes:
         """Create and return the object as stored."""
         request = pb.CreateRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             name=name,
             subresource=subresource,
@@ -225,7 +228,7 @@ class GrpcApi:
     ) -> bytes:
         """Replace an object or its subresource, and return it as stored."""
         request = pb.UpdateRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             name=name,
             subresource=subresource,
@@ -245,7 +248,7 @@ class GrpcApi:
     ) -> bytes:
         """Patch and return the object."""
         request = pb.PatchRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             name=name,
             subresource=subresource,
@@ -259,7 +262,7 @@ class GrpcApi:
     ) -> bytes:
         """Apply an object, server-side."""
         request = pb.PatchRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             name=name,
             patch=body,
@@ -281,7 +284,7 @@ class GrpcApi:
     ) -> bytes:
         """Delete an object; return its last state, or its current one if it is terminating."""
         request = pb.DeleteRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             name=name,
             uid=uid,
@@ -302,7 +305,7 @@ class GrpcApi:
     ) -> str:
         """Delete a page of a collection; return the token of the next one."""
         request = pb.DeleteCollectionRequest(
-            resource=_resource(kind),
+            resource=_resource_message(kind),
             namespace=namespace,
             limit=limit,
             continue_token=continue_token,
@@ -316,7 +319,7 @@ class GrpcApi:
     def _make_server(self, address: str) -> Server:
         return Server(address, Files(*self._files), self._ping_s)
 
-    def _check_hopeless(self, error: LostError) -> None:
+    def _raise_if_permanent(self, error: LostError) -> None:
         """Let a subclass raise for a failure that no further attempt can mend."""
 
     async def _read(self, method: str, request: Any) -> Any:
@@ -357,13 +360,13 @@ class GrpcApi:
                 return await call(request, timeout=left_s, metadata=self._metadata)
             except grpc.aio.AioRpcError as failure:
                 error = translate(failure, server.address)
-                if isinstance(error, UnauthorizedError) and await _outdated(server, link):
+                if isinstance(error, UnauthorizedError) and await _is_link_retired(server, link):
                     continue
                 if not isinstance(error, LostError):
                     raise error from failure
                 # It refers to the call, which would keep a closed channel reconnecting.
                 failure.__traceback__ = None
-                self._check_hopeless(error)
+                self._raise_if_permanent(error)
                 if was_too_slow(failure):
                     await server.allow_more_time(link)
                 await self._servers.leave(server)
@@ -402,7 +405,7 @@ class GrpcApi:
                     if isinstance(failure, grpc.aio.AioRpcError)
                     else LostError(f"{server.address}: no answer", sent=True)
                 )
-                if isinstance(error, UnauthorizedError) and await _outdated(server, link):
+                if isinstance(error, UnauthorizedError) and await _is_link_retired(server, link):
                     continue
                 if not isinstance(error, LostError):
                     raise error from failure
@@ -420,16 +423,16 @@ class GrpcApi:
                 return server, link, call
 
 
-async def _outdated(server: Server, link: Link) -> bool:
+async def _is_link_retired(server: Server, link: Link) -> bool:
     """Tell whether `link` has been retired, retiring it first if certificates were renewed."""
     return link.given_up or await server.renew()
 
 
-def _cancelled() -> bool:
+def _is_task_cancelled() -> bool:
     """Tell whether the current task is cancelled, and not only its gRPC call."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
-def _resource(kind: Kind) -> pb.Resource:
+def _resource_message(kind: Kind) -> pb.Resource:
     return pb.Resource(group=kind.group, version=kind.version, plural=kind.plural)

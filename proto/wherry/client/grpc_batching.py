@@ -54,24 +54,24 @@ class WriteBatcher:
         if len(batch) == MAX_WRITES:
             del self._open[key]
         elif len(batch) == 1:
-            await self._collect(key, batch)
-            await self._call(method.lower(), [one for one in batch if not one[1].cancelled()])
+            await self._collect_batch(key, batch)
+            await self._send_batch(method.lower(), [one for one in batch if not one[1].cancelled()])
         outcome = await answer
         if isinstance(outcome, WherryError):
             raise outcome
         return outcome
 
-    async def _collect(self, key: tuple[str, ...], batch: list[_Waiting]) -> None:
+    async def _collect_batch(self, key: tuple[str, ...], batch: list[_Waiting]) -> None:
         try:
             await asyncio.sleep(0)
         except asyncio.CancelledError:
-            _answer(batch, [None] * len(batch))
+            _resolve_futures(batch, [None] * len(batch))
             raise
         finally:
             if self._open.get(key) is batch:
                 del self._open[key]
 
-    async def _call(self, verb: str, batch: list[_Waiting]) -> None:
+    async def _send_batch(self, verb: str, batch: list[_Waiting]) -> None:
         answers: Sequence[Outcome] = [None] * len(batch)
         try:
             if len(batch) > 1:
@@ -85,20 +85,22 @@ class WriteBatcher:
             answers = [UnavailableError("the call was cancelled") for _ in batch]
             raise
         finally:
-            _answer(batch, answers)
+            _resolve_futures(batch, answers)
 
 
 def outcomes(reply: pb.WriteManyReply) -> list[Outcome]:
     """Split a `WriteMany` reply into each write's stored object or error."""
-    return [_error(one.status) if one.status else one.object for one in reply.replies]
+    return [
+        _error_from_status_json(one.status) if one.status else one.object for one in reply.replies
+    ]
 
 
-def _error(status: bytes) -> WherryError:
+def _error_from_status_json(status: bytes) -> WherryError:
     error = error_from_status(orjson.loads(status))
     return UnavailableError(str(error)) if isinstance(error, ServiceUnavailableError) else error
 
 
-def _answer(batch: Sequence[_Waiting], answers: Sequence[Outcome]) -> None:
+def _resolve_futures(batch: Sequence[_Waiting], answers: Sequence[Outcome]) -> None:
     for (_, future), answer in zip(batch, answers, strict=True):
         if not future.cancelled():
             future.set_result(answer)

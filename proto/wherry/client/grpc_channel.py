@@ -92,11 +92,11 @@ class Files:
         They are unusable while certificate and key do not match, as between two renames.
         """
         with suppress(OSError):
-            times = self._times()
-            return times not in (self._seen, self._unfit) and self._fit(times)
+            times = self._modification_times()
+            return times not in (self._seen, self._unfit) and self._are_loadable(times)
         return False
 
-    def _fit(self, times: tuple[int, ...]) -> bool:
+    def _are_loadable(self, times: tuple[int, ...]) -> bool:
         try:
             if self._cert is not None and self._key is not None:
                 client_context(TlsFiles(self._cert, self._key, self._ca))
@@ -113,7 +113,7 @@ class Files:
             ConfigError: one of them cannot be read.
         """
         try:
-            self._seen = self._times()
+            self._seen = self._modification_times()
             return grpc.ssl_channel_credentials(
                 self._ca.read_bytes(),
                 self._key.read_bytes() if self._key else None,
@@ -122,7 +122,7 @@ class Files:
         except OSError as error:
             raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from error
 
-    def _times(self) -> tuple[int, ...]:
+    def _modification_times(self) -> tuple[int, ...]:
         return modification_times(p for p in (self._ca, self._cert, self._key) if p is not None)
 
 

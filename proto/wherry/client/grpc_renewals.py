@@ -49,13 +49,13 @@ class Renewals:
             self._busy = False
             call.cancel()
         if not answers:
-            raise _failure(grpc.StatusCode.UNAVAILABLE, "the server is shutting down")
+            raise _rpc_error(grpc.StatusCode.UNAVAILABLE, "the server is shutting down")
         if answers[0].status:
-            raise _failure(grpc.StatusCode.UNKNOWN, "refused", (STATUS_KEY, answers[0].status))
+            raise _rpc_error(grpc.StatusCode.UNKNOWN, "refused", (STATUS_KEY, answers[0].status))
         return pb.ObjectReply(object=answers[0].object, warnings=answers[0].warnings)
 
 
-def _failure(code: grpc.StatusCode, details: str, *trailers: Any) -> grpc.aio.AioRpcError:
+def _rpc_error(code: grpc.StatusCode, details: str, *trailers: Any) -> grpc.aio.AioRpcError:
     return grpc.aio.AioRpcError(
         code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailers), details, None
     )

@@ -39,7 +39,7 @@ def past(config: ClientConfig, at: float) -> ClientConfig:
 async def span(api: RestApi) -> Span | None:
     """Return the period of recorded history; None if the server has none or forbids it."""
     try:
-        return await _read(api, HISTORY, {}, Span)
+        return await _get_document(api, HISTORY, {}, Span)
     except (NotFoundError, ForbiddenError):
         return None
 
@@ -72,7 +72,7 @@ async def changes(
     """
     path = f"{HISTORY}/changes" + kind.path(quote(namespace, safe=""), quote(name, safe=""))
     query = {"since": since, "until": until, "limit": limit, "continue": continue_token}
-    return await _read(api, path, query | {FORMER: former}, Changes)
+    return await _get_document(api, path, query | {FORMER: former}, Changes)
 
 
 async def timeline(
@@ -86,7 +86,7 @@ async def timeline(
 ) -> Changes:
     """Return a page of the changes of every kind that the user may list, without the objects."""
     query = {"since": since, "until": until, "limit": limit, "continue": continue_token}
-    return await _read(api, f"{HISTORY}/changes", query | {"namespace": namespace}, Changes)
+    return await _get_document(api, f"{HISTORY}/changes", query | {"namespace": namespace}, Changes)
 
 
 async def all_changes(
@@ -115,12 +115,14 @@ async def raft(api: RestApi) -> Raft | None:
         ForbiddenError: no role allows `get` of the nonResourceURL `/raft`.
     """
     try:
-        return await _read(api, RAFT, {}, Raft)
+        return await _get_document(api, RAFT, {}, Raft)
     except NotFoundError:
         return None
 
 
-async def _read(api: RestApi, path: str, query: Mapping[str, object], document: type[T]) -> T:
+async def _get_document(
+    api: RestApi, path: str, query: Mapping[str, object], document: type[T]
+) -> T:
     given = urlencode({name: value for name, value in query.items() if value})
     body = await api.request("GET", f"{path}?{given}" if given else path)
     try:

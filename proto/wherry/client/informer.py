@@ -44,13 +44,13 @@ T = TypeVar("T", bound=HasMetadata)
 Listener = Callable[[T | None, T | None], None]
 
 
-class _Name(msgspec.Struct):
+class _ObjectName(msgspec.Struct):
     name: str = ""
     namespace: str = ""
 
 
-class _Named(msgspec.Struct):
-    metadata: _Name
+class _NamedObject(msgspec.Struct):
+    metadata: _ObjectName
 
 
 class Informer(Generic[T]):
@@ -152,20 +152,20 @@ class Informer(Generic[T]):
                 continue_token=token,
             )
             for raw in page.items:
-                if (obj := self._view(raw)) is not None:
+                if (obj := self._decode_or_last_known(raw)) is not None:
                     fresh[obj.metadata.key] = obj
             token = page.continue_token
             if not token:
                 break
         for key in [key for key in self.items if key not in fresh]:
-            self._set(key, None)
+            self._store_and_notify(key, None)
         for count, (key, obj) in enumerate(fresh.items(), 1):
-            self._set(key, obj)
+            self._store_and_notify(key, obj)
             if count % _OBJECTS_PER_TURN == 0:
                 await asyncio.sleep(0)
         self.revision = page.revision
         self.synced.set()
-        self._succeeded()
+        self._record_success()
 
     async def _watch(self) -> None:
         stream = self._api.watch(
@@ -178,36 +178,41 @@ class Informer(Generic[T]):
         seen_any = False
         async for batch in stream:
             seen_any = True
-            self._succeeded()
+            self._record_success()
             for event in batch:
-                self._apply(event)
+                self._apply_event(event)
         if (
             not seen_any
         ):  # a server that ends every stream at once must not be asked in a tight loop
             await asyncio.sleep(self._backoff.next_s())
 
-    def _succeeded(self) -> None:
+    def _record_success(self) -> None:
         self._backoff.reset()
         if self._failing:
             self._failing = False
             log.info("%s: following again", self.kind.qualified)
 
-    def _apply(self, event: WatchEvent) -> None:
-        if event.type is not EventType.BOOKMARK and (obj := self._view(event.object)) is not None:
-            self._set(obj.metadata.key, None if event.type is EventType.DELETED else obj)
+    def _apply_event(self, event: WatchEvent) -> None:
+        if (
+            event.type is not EventType.BOOKMARK
+            and (obj := self._decode_or_last_known(event.object)) is not None
+        ):
+            self._store_and_notify(
+                obj.metadata.key, None if event.type is EventType.DELETED else obj
+            )
         self.revision = max(self.revision, event.revision)
 
-    def _view(self, raw: bytes) -> T | None:
+    def _decode_or_last_known(self, raw: bytes) -> T | None:
         """Decode an object; if that fails, return its last version that could be decoded."""
         try:
             return self._decode(raw)
         except msgspec.ValidationError as error:
-            named = msgspec.json.decode(raw, type=_Named).metadata
+            named = msgspec.json.decode(raw, type=_NamedObject).metadata
             key = ObjectMeta(name=named.name, namespace=named.namespace).key
             log.warning("%s: ignoring this version of %r: %s", self.kind.qualified, key, error)
             return self.items.get(key)
 
-    def _set(self, key: str, new: T | None) -> None:
+    def _store_and_notify(self, key: str, new: T | None) -> None:
         old = self.items.get(key)
         if old is None and new is None:
             return

@@ -99,27 +99,29 @@ def load(
     name = context or next(filter(None, (file.text("current-context") for file in files)), "")
     given = overrides or Overrides()
     if not name and not given.cluster.get("server"):
-        if not path and _service(environment) and (account / "token").is_file():
+        if not path and _in_cluster_url(environment) and (account / "token").is_file():
             config = in_pod(environment, account)
-            user = _Entry(account, given.user)
+            user = _KubeconfigEntry(account, given.user)
             if token := user.text("token"):
                 config = replace(config, credentials=StaticCredentials(token=token))
-            headers = _impersonation(user)
+            headers = _impersonation_headers(user)
             return replace(config, headers=headers) if headers else config
         raise ConfigError(
             f"no current context in {' '.join(map(str, paths))}: name the cluster's kubeconfig by "
             "--kubeconfig or $KUBECONFIG"
         )
-    empty = _Entry(paths[0], {})
-    chosen = _find(files, "contexts", name) if name else empty
+    empty = _KubeconfigEntry(paths[0], {})
+    chosen = _find_named_entry(files, "contexts", name) if name else empty
     if chosen is None:
         raise ConfigError(f"no context exists with the name {name!r}")
     chosen = chosen.with_values(given.context)
     for key in ("cluster", "user"):
-        if given.context.get(key) and not _find(files, f"{key}s", chosen.text(key)):
+        if given.context.get(key) and not _find_named_entry(files, f"{key}s", chosen.text(key)):
             raise ConfigError(f"no {key} exists with the name {chosen.text(key)!r}")
-    cluster = (_find(files, "clusters", chosen.text("cluster")) or empty).with_values(given.cluster)
-    user = (_find(files, "users", chosen.text("user")) or empty).with_values(given.user)
+    cluster = (_find_named_entry(files, "clusters", chosen.text("cluster")) or empty).with_values(
+        given.cluster
+    )
+    user = (_find_named_entry(files, "users", chosen.text("user")) or empty).with_values(given.user)
     if not cluster.text("server"):
         raise ConfigError(f"context {name!r} names no cluster with a server")
     if user.values.get("auth-provider") and not (user.text("token") or _id_token(user)):
@@ -127,7 +129,7 @@ def load(
             f"context {name!r} has auth-provider, which wherry does not support without an "
             "id-token: run 'kubectl proxy', and use a kubeconfig with its address"
         )
-    server = _server(cluster, user)
+    server = _server_url(cluster, user)
     secure = server.lower().startswith("https:")
     return ClientConfig(
         server,
@@ -136,7 +138,7 @@ def load(
         namespace=chosen.text("namespace") or "default",
         server_name=cluster.text("tls-server-name"),
         insecure=cluster.flag("insecure-skip-tls-verify"),
-        headers=_impersonation(user),
+        headers=_impersonation_headers(user),
         proxy=cluster.text("proxy-url"),
         context=name,
     )
@@ -150,7 +152,7 @@ def in_pod(
     Raises:
         ConfigError: the process is in no pod.
     """
-    server = _service(environment)
+    server = _in_cluster_url(environment)
     if not server:
         raise ConfigError(
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set: this command runs "
@@ -162,7 +164,7 @@ def in_pod(
     return ClientConfig(server, account / "ca.crt", credentials, namespace.strip() or "default")
 
 
-def _service(environment: Mapping[str, str]) -> str:
+def _in_cluster_url(environment: Mapping[str, str]) -> str:
     """Return the URL of the Service `kubernetes`; "" outside a pod."""
     host = environment.get("KUBERNETES_SERVICE_HOST", "")
     port = environment.get("KUBERNETES_SERVICE_PORT", "")
@@ -172,7 +174,7 @@ def _service(environment: Mapping[str, str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _KubeconfigEntry:
     """A mapping in a kubeconfig. Its methods raise `ConfigError` for a value of the wrong type."""
 
     file: Path
@@ -181,24 +183,24 @@ class _Entry:
     def error(self, problem: str) -> ConfigError:
         return ConfigError(f"cannot read {self.file}: {problem}")
 
-    def with_values(self, values: Mapping[str, Any]) -> "_Entry":
+    def with_values(self, values: Mapping[str, Any]) -> "_KubeconfigEntry":
         """Return the entry with those `values` that are set; each displaces its rival keys."""
         given = {key: value for key, value in values.items() if value}
         rivals = {f"{key}-data" for key in given} | ({"tokenFile"} if "token" in given else set())
         kept = {key: value for key, value in self.values.items() if key not in rivals}
-        return _Entry(self.file, kept | given)
+        return _KubeconfigEntry(self.file, kept | given)
 
     def text(self, key: str) -> str:
-        return self._scalar(key, self.values.get(key))
+        return self._scalar_text(key, self.values.get(key))
 
     def texts(self, key: str) -> list[str]:
         values = self.values.get(key) or []
         if not isinstance(values, list):
             raise self.error(f"{key} is not a list")
-        return [self._scalar(f"an item of {key}", value) for value in values]
+        return [self._scalar_text(f"an item of {key}", value) for value in values]
 
     def flag(self, key: str) -> bool:
-        value = yaml_text.guess(self.text(key))
+        value = yaml_text.parse_plain_scalar(self.text(key))
         if not isinstance(value, bool | None):
             raise self.error(f"{key} is neither true nor false")
         return bool(value)
@@ -215,25 +217,25 @@ class _Entry:
             ) from error
         return data or self.path(key) or b""
 
-    def entry(self, key: str) -> "_Entry":
+    def entry(self, key: str) -> "_KubeconfigEntry":
         values = self.values.get(key) or {}
         if not isinstance(values, dict):
             raise self.error(f"{key} is not a mapping")
-        return _Entry(self.file, values)
+        return _KubeconfigEntry(self.file, values)
 
-    def entries(self, key: str) -> list["_Entry"]:
+    def entries(self, key: str) -> list["_KubeconfigEntry"]:
         values = self.values.get(key) or []
         if not isinstance(values, list) or not all(isinstance(each, dict) for each in values):
             raise self.error(f"{key} is not a list of mappings")
-        return [_Entry(self.file, each) for each in values]
+        return [_KubeconfigEntry(self.file, each) for each in values]
 
-    def _scalar(self, key: str, value: Any) -> str:
+    def _scalar_text(self, key: str, value: Any) -> str:
         if isinstance(value, list | dict):
             raise self.error(f"{key} is not a string")
-        return "" if value is None else yaml_text.spell(value)
+        return "" if value is None else yaml_text.original_text(value)
 
 
-def _read(path: Path) -> _Entry:
+def _read(path: Path) -> _KubeconfigEntry:
     try:
         documents = yaml_text.decode_all(read_text(path), as_written=True)
     except UnreadableError as error:
@@ -243,16 +245,18 @@ def _read(path: Path) -> _Entry:
         raise ConfigError(
             f"cannot read {path}: expected a mapping with clusters, users and contexts"
         )
-    return _Entry(path, root or {})
+    return _KubeconfigEntry(path, root or {})
 
 
-def _find(files: Sequence[_Entry], section: str, name: str) -> _Entry | None:
+def _find_named_entry(
+    files: Sequence[_KubeconfigEntry], section: str, name: str
+) -> _KubeconfigEntry | None:
     """Return the first cluster, user or context called `name` in the kubeconfigs, or None."""
     named = (each for file in files for each in file.entries(section) if each.text("name") == name)
     return next((each.entry(_SECTIONS[section]) for each in named), None)
 
 
-def _server(cluster: _Entry, user: _Entry) -> str:
+def _server_url(cluster: _KubeconfigEntry, user: _KubeconfigEntry) -> str:
     """Return the server's URL. A bare HOST:PORT is HTTPS if the entries say anything about TLS."""
     server = cluster.text("server")
     if "://" in server:
@@ -261,12 +265,14 @@ def _server(cluster: _Entry, user: _Entry) -> str:
     return f"{'https' if tls or cluster.flag('insecure-skip-tls-verify') else 'http'}://{server}"
 
 
-def _id_token(user: _Entry) -> str:
+def _id_token(user: _KubeconfigEntry) -> str:
     """Return the token that kubectl's `auth-provider` oidc has stored; only kubectl renews it."""
     return user.entry("auth-provider").entry("config").text("id-token")
 
 
-def _credentials(user: _Entry, cluster: _Entry, environment: Mapping[str, str]) -> Credentials:
+def _credentials(
+    user: _KubeconfigEntry, cluster: _KubeconfigEntry, environment: Mapping[str, str]
+) -> Credentials:
     certificate = user.pem("client-certificate")
     static = StaticCredentials(
         token=user.text("token") or _id_token(user),
@@ -281,10 +287,12 @@ def _credentials(user: _Entry, cluster: _Entry, environment: Mapping[str, str]) 
     plugin = user.entry("exec")
     if not plugin.values or static.token or static.token_file or static.username or certificate:
         return static
-    return _plugin(plugin, cluster, environment)
+    return _exec_plugin(plugin, cluster, environment)
 
 
-def _plugin(plugin: _Entry, cluster: _Entry, environment: Mapping[str, str]) -> ExecPlugin:
+def _exec_plugin(
+    plugin: _KubeconfigEntry, cluster: _KubeconfigEntry, environment: Mapping[str, str]
+) -> ExecPlugin:
     command, version = plugin.text("command"), plugin.text("apiVersion")
     mode = plugin.text("interactiveMode") or ("IfAvailable" if version.endswith("beta1") else "")
     added = {each.text("name"): each.text("value") for each in plugin.entries("env")}
@@ -306,7 +314,7 @@ def _plugin(plugin: _Entry, cluster: _Entry, environment: Mapping[str, str]) -> 
     )
 
 
-def _cluster_info(cluster: _Entry) -> dict[str, Any]:
+def _cluster_info(cluster: _KubeconfigEntry) -> dict[str, Any]:
     """Return the cluster as an exec plugin gets it in KUBERNETES_EXEC_INFO."""
     ca = read_pem(cluster.pem("certificate-authority"))
     extensions = {
@@ -323,7 +331,7 @@ def _cluster_info(cluster: _Entry) -> dict[str, Any]:
     return {key: value for key, value in info.items() if value}
 
 
-def _impersonation(user: _Entry) -> list[tuple[str, str]]:
+def _impersonation_headers(user: _KubeconfigEntry) -> list[tuple[str, str]]:
     extra = user.entry("as-user-extra")
     headers = [("Impersonate-Uid", user.text("as-uid"))] if user.text("as-uid") else []
     headers += [("Impersonate-Group", group) for group in user.texts("as-groups")]

@@ -50,7 +50,7 @@ _TIME: Final = attrgetter("time_ns")
 _decode: Final = msgspec.json.Decoder(Batch).decode
 
 
-class _Nodes(msgspec.Struct):
+class _NodeNames(msgspec.Struct):
     nodes: list[str]
 
 
@@ -78,7 +78,7 @@ async def search(
     failure: BaseException | None = None
     try:
         async with asyncio.TaskGroup() as tasks:
-            await _Search(api, namespace, query, report, tasks).run(show, caught_up)
+            await _ClusterLogSearch(api, namespace, query, report, tasks).run(show, caught_up)
     except* (WherryError, OSError) as errors:
         failure = errors.exceptions[0]
     if failure is not None:
@@ -135,7 +135,7 @@ async def merge(answers: Sequence[asyncio.Queue[Batch]], show: Show) -> None:
             del waiting[:safe]
 
 
-class _Search:
+class _ClusterLogSearch:
     def __init__(
         self,
         api: RestApi,
@@ -158,7 +158,7 @@ class _Search:
         await self._find_nodes()
         await merge(list(self._answers.values()), show)
         if caught_up is not None:
-            await caught_up(_sum(list(self._selected.values())))
+            await caught_up(_merge_selections(list(self._selected.values())))
         if self._query.follow:
             self._tasks.create_task(self._watch_nodes())
         while self._query.follow:
@@ -179,11 +179,11 @@ class _Search:
                 f"{self._api.config.server} cannot search logs: it is not Wherry, or is an "
                 "older release"
             ) from error
-        self._nodes = msgspec.json.decode(raw, type=_Nodes).nodes
+        self._nodes = msgspec.json.decode(raw, type=_NodeNames).nodes
         for node in self._nodes:
             if node not in self._answers:
                 self._answers[node] = asyncio.Queue(4)
-                self._tasks.create_task(self._read(node, self._answers[node]))
+                self._tasks.create_task(self._read_node_logs(node, self._answers[node]))
 
     async def _watch_nodes(self) -> None:
         while True:
@@ -191,7 +191,7 @@ class _Search:
             with suppress(StatusError, UnavailableError):  # the nodes' requests report it
                 await self._find_nodes()
 
-    async def _read(self, node: str, answer: asyncio.Queue[Batch]) -> None:
+    async def _read_node_logs(self, node: str, answer: asyncio.Queue[Batch]) -> None:
         cursor, reported = Cursor(self._query.since_ns), False
         while True:
             try:
@@ -250,7 +250,7 @@ class _Search:
         raise UnavailableError("the response was cut off")
 
 
-def _sum(answers: Sequence[Selected | None]) -> Selected | None:
+def _merge_selections(answers: Sequence[Selected | None]) -> Selected | None:
     known = [each for each in answers if each is not None]
     if len(known) < len(answers):
         return None

@@ -18,7 +18,7 @@ _OPTIONS: Final = (
 
 
 class PluginError(WherryError):
-    """A plugin failed or cannot be used; `code` is the gRPC code's name in Go (`NotFound`)."""
+    """A plugin failed or cannot be used; `code` is the gRPC code's name in Go (`ProbeFailure`)."""
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(f"rpc error: code = {code} desc = {message}" if code else message)

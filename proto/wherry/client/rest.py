@@ -42,21 +42,21 @@ _JSON: Final = "application/json"
 _REFUSAL_BYTES: Final = 4 << 20
 
 
-class _Metadata(msgspec.Struct):
+class _ListMetadata(msgspec.Struct):
     revision: str = msgspec.field(default="", name="resourceVersion")
     continue_token: str = msgspec.field(default="", name="continue")
 
 
-class _Object(msgspec.Struct):
+class _ObjectEnvelope(msgspec.Struct):
     kind: str = ""
-    metadata: _Metadata = msgspec.field(default_factory=_Metadata)
+    metadata: _ListMetadata = msgspec.field(default_factory=_ListMetadata)
 
 
-class _List(_Object):
+class _ListEnvelope(_ObjectEnvelope):
     items: list[msgspec.Raw] | None = None
 
 
-class _Event(msgspec.Struct):
+class _RawWatchEvent(msgspec.Struct):
     type: str
     object: msgspec.Raw
 
@@ -162,7 +162,7 @@ class RestApi:
             if check and response.status >= 300:
                 async with self._transport.deadline():
                     text = b"" if method == "HEAD" else await response.read(_REFUSAL_BYTES)
-                raise _refusal(response, text)
+                raise _error_from_response(response, text)
             yield response
 
     # Api
@@ -171,7 +171,7 @@ class RestApi:
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """Return the object, read linearizably."""
-        return await self._call("GET", _object(kind, namespace, name, subresource))
+        return await self._call("GET", _object_path(kind, namespace, name, subresource))
 
     async def list(
         self,
@@ -186,24 +186,24 @@ class RestApi:
     ) -> ObjectList:
         """Return a page of objects, or without `limit` all of them, fetched page by page."""
 
-        async def page(size: int, token: str) -> ObjectList:
+        async def fetch_page(size: int, token: str) -> ObjectList:
             query = {"labelSelector": labels, "fieldSelector": fields, "limit": size}
             query |= {"continue": token, "resourceVersion": "0" if cached and not token else ""}
-            with self._failures():
-                raw = await self.request("GET", _collection(kind, namespace, query))
-                found = msgspec.json.decode(raw, type=_List)
+            with self._translate_failures():
+                raw = await self.request("GET", _collection_path(kind, namespace, query))
+                found = msgspec.json.decode(raw, type=_ListEnvelope)
                 items = [_with_kind(kind, item) for item in found.items or ()]
                 return ObjectList(items, _revision(found), found.metadata.continue_token)
 
-        first = last = await page(limit if limit > 0 else PAGE_SIZE, continue_token)
+        first = last = await fetch_page(limit if limit > 0 else PAGE_SIZE, continue_token)
         items = [*first.items]
         while limit <= 0 and last.continue_token:
             try:
-                last = await page(PAGE_SIZE, last.continue_token)
+                last = await fetch_page(PAGE_SIZE, last.continue_token)
             except ExpiredError:  # compacted between two pages: client-go's pager does the same
                 if continue_token:
                     raise
-                return await page(0, "")
+                return await fetch_page(0, "")
             items += last.items
         return ObjectList(items, first.revision, last.continue_token)
 
@@ -212,8 +212,10 @@ class RestApi:
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """Yield changes after `revision`; ends when the server ends the watch."""
         query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": revision}
-        path = _collection(kind, namespace, query | {"watch": 1, "allowWatchBookmarks": "true"})
-        with self._failures():
+        path = _collection_path(
+            kind, namespace, query | {"watch": 1, "allowWatchBookmarks": "true"}
+        )
+        with self._translate_failures():
             async with self.stream("GET", path) as response, aclosing(response.pieces()) as pieces:
                 unread = bytearray()
                 async for piece in pieces:
@@ -221,7 +223,7 @@ class RestApi:
                     if b"\n" not in piece:
                         continue
                     *lines, unread = unread.split(b"\n")
-                    events, failure = _events(lines)
+                    events, failure = _parse_watch_events(lines)
                     if events:
                         yield events
                     if failure:
@@ -232,14 +234,14 @@ class RestApi:
     ) -> bytes:
         """Create and return the object as stored."""
         if subresource:
-            return await self._call("POST", _object(kind, namespace, name, subresource), body)
-        return await self._call("POST", _collection(kind, namespace, {}), body)
+            return await self._call("POST", _object_path(kind, namespace, name, subresource), body)
+        return await self._call("POST", _collection_path(kind, namespace, {}), body)
 
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """Replace an object or its subresource, and return it as stored."""
-        return await self._call("PUT", _object(kind, namespace, name, subresource), body)
+        return await self._call("PUT", _object_path(kind, namespace, name, subresource), body)
 
     async def patch(
         self,
@@ -252,7 +254,7 @@ class RestApi:
         subresource: str = "",
     ) -> bytes:
         """Patch and return the object."""
-        path = _object(kind, namespace, name, subresource)
+        path = _object_path(kind, namespace, name, subresource)
         return await self._call("PATCH", path, body, patch_type)
 
     async def apply(
@@ -260,7 +262,7 @@ class RestApi:
     ) -> bytes:
         """Apply an object, server-side."""
         query = urlencode({"fieldManager": manager, "fieldValidation": "Strict", "force": "true"})
-        path = f"{_object(kind, namespace, name)}?{query}"
+        path = f"{_object_path(kind, namespace, name)}?{query}"
         return await self._call("PATCH", path, body, PatchType.APPLY)
 
     async def delete(
@@ -280,7 +282,7 @@ class RestApi:
             "gracePeriodSeconds": grace_s,
             "propagationPolicy": propagation or None,
         }
-        path = _object(kind, namespace, name)
+        path = _object_path(kind, namespace, name)
         return await self._call("DELETE", path, msgspec.json.encode(options))
 
     async def delete_collection(
@@ -294,17 +296,17 @@ class RestApi:
     ) -> str:
         """Delete a page of a collection; return the token of the next one."""
         query = {"limit": limit, "continue": continue_token, "propagationPolicy": propagation}
-        with self._failures():
-            raw = await self.request("DELETE", _collection(kind, namespace, query))
-            return msgspec.json.decode(raw, type=_Object).metadata.continue_token
+        with self._translate_failures():
+            raw = await self.request("DELETE", _collection_path(kind, namespace, query))
+            return msgspec.json.decode(raw, type=_ObjectEnvelope).metadata.continue_token
 
     async def _call(self, method: str, path: str, body: bytes = b"", media: str = _JSON) -> bytes:
-        with self._failures():
+        with self._translate_failures():
             headers = {"Content-Type": media} if body else None
             return await self.request(method, path, body, headers=headers)
 
     @contextmanager
-    def _failures(self) -> Iterator[None]:
+    def _translate_failures(self) -> Iterator[None]:
         """Raise `UnavailableError` for a 503, and for a response that is not the API's JSON."""
         try:
             yield
@@ -316,50 +318,50 @@ class RestApi:
             ) from error
 
 
-def _collection(kind: Kind, namespace: str, query: Mapping[str, object]) -> str:
+def _collection_path(kind: Kind, namespace: str, query: Mapping[str, object]) -> str:
     given = urlencode({name: value for name, value in query.items() if value})
-    return kind.path(_segment(namespace)) + (f"?{given}" if given else "")
+    return kind.path(_path_segment(namespace)) + (f"?{given}" if given else "")
 
 
-def _object(kind: Kind, namespace: str, name: str, subresource: str = "") -> str:
+def _object_path(kind: Kind, namespace: str, name: str, subresource: str = "") -> str:
     if not name:  # the path would be the collection's, and a DELETE would empty it
         raise BadRequestError("resource name may not be empty")
-    return kind.path(_segment(namespace), _segment(name), subresource)
+    return kind.path(_path_segment(namespace), _path_segment(name), subresource)
 
 
-def _segment(name: str) -> str:
+def _path_segment(name: str) -> str:
     if name in (".", "..") or "/" in name:
         raise BadRequestError(f"invalid name {name!r}: may not be '.' or '..', or contain '/'")
     return quote(name, safe="")
 
 
-def _revision(obj: _Object) -> int:
+def _revision(obj: _ObjectEnvelope) -> int:
     """Return the resourceVersion; 0 for the lists of aggregated APIs that have none."""
     return int(obj.metadata.revision or 0)
 
 
 def _with_kind(kind: Kind, item: msgspec.Raw) -> bytes:
     """Return an item of a list with `apiVersion` and `kind`, which REST omits for built-in kinds."""
-    if msgspec.json.decode(item, type=_Object).kind:
+    if msgspec.json.decode(item, type=_ObjectEnvelope).kind:
         return bytes(item)
     head = msgspec.json.encode({"kind": kind.kind, "apiVersion": kind.api_version})
     fields = bytes(item)[1:].lstrip()
     return head[:-1] + (b"" if fields == b"}" else b",") + fields
 
 
-def _events(lines: Sequence[bytearray]) -> tuple[list[WatchEvent], StatusError | None]:
+def _parse_watch_events(lines: Sequence[bytearray]) -> tuple[list[WatchEvent], StatusError | None]:
     """Parse watch lines up to the first ERROR; return (events, that error or None)."""
     events: list[WatchEvent] = []
     for line in filter(bytearray.strip, lines):
-        event = msgspec.json.decode(line, type=_Event)
+        event = msgspec.json.decode(line, type=_RawWatchEvent)
         if event.type == "ERROR":
             return events, error_from_status(msgspec.json.decode(event.object, type=dict[str, Any]))
-        revision = _revision(msgspec.json.decode(event.object, type=_Object))
+        revision = _revision(msgspec.json.decode(event.object, type=_ObjectEnvelope))
         events.append(WatchEvent(EventType(event.type), bytes(event.object), revision))
     return events, None
 
 
-def _refusal(response: Response, body: bytes) -> StatusError:
+def _error_from_response(response: Response, body: bytes) -> StatusError:
     """Build the StatusError for a failed response, from its Status or its plain text."""
     try:
         status = msgspec.json.decode(body)

@@ -18,9 +18,9 @@ from urllib.parse import quote, urlsplit
 from wherry.api.errors import BadGatewayError, ConfigError, UnavailableError
 from wherry.client.credentials import Credential, read_pem
 from wherry.client.kubeconfig import ClientConfig
-from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
+from wherry.http.client import HEAD_BYTES, ClientConnection, ClientResponse, send_request
 from wherry.http.forward_proxy import open_tunnel, parse_proxy
-from wherry.pki.server_trust import Legacy, insecure_context, load_key_pair, verifying_context
+from wherry.pki.server_trust import LegacyCaller, insecure_context, load_key_pair, verifying_context
 
 Headers = Sequence[tuple[str, str]]
 _MAX_IDLE: Final = 25
@@ -51,7 +51,7 @@ class Response:
     After an upgrade (status 101) `connection` is the raw connection.
     """
 
-    def __init__(self, answer: Answer, server: str) -> None:
+    def __init__(self, answer: ClientResponse, server: str) -> None:
         self.status, self.headers = answer.status, answer.headers
         self.connection = answer.connection
         self._answer = answer
@@ -101,8 +101,10 @@ class Transport:
         self._timeout_s, self._connect_s, self._least_tls = timeout_s, connect_s, least_tls
         self._tls: ssl.SSLContext | None = None
         self._tls_of: tuple[bytes, bytes, bytes] | None = None  # authority, certificate, key
-        self._idle: list[Connection] = []
-        self._reading: dict[int, Connection] = {}  # by id: of the GETs whose body is being read
+        self._idle: list[ClientConnection] = []
+        self._reading: dict[
+            int, ClientConnection
+        ] = {}  # by id: of the GETs whose body is being read
         self._closed = False
         self.local_address = ""
 
@@ -115,7 +117,7 @@ class Transport:
     def abort_reads(self) -> None:
         """Break off the body of every GET that is under way."""
         for connection in self._reading.values():
-            _drop(connection)
+            _abort_connection(connection)
 
     @asynccontextmanager
     async def deadline(self) -> AsyncIterator[None]:
@@ -137,10 +139,10 @@ class Transport:
         answer, tls = await self._send(method, path, headers, body, credential)
         try:
             if answer.status == 401 and (newer := await self._credential(credential)) != credential:
-                _drop(answer.connection)
+                _abort_connection(answer.connection)
                 answer, tls = await self._send(method, path, headers, body, newer)
             if answer.status == 101:  # the peer of an upload may stop reading for a long time
-                _set_options(answer.connection, {"TCP_USER_TIMEOUT": 0})
+                _set_tcp_options(answer.connection, {"TCP_USER_TIMEOUT": 0})
             elif method == "GET":
                 self._reading[id(answer)] = answer.connection
             yield Response(answer, self._config.server)
@@ -151,7 +153,7 @@ class Transport:
             if reusable and not self._closed and len(self._idle) < _MAX_IDLE:
                 self._idle.append(answer.connection)
             else:
-                _drop(answer.connection)
+                _abort_connection(answer.connection)
 
     async def _credential(self, rejected: Credential | None = None) -> Credential:
         """Return the current credential, and make the TLS context anew if a certificate changed."""
@@ -161,7 +163,9 @@ class Transport:
             ca = read_pem(config.ca) if self._secure and not config.insecure else b""
             wanted = (ca, credential.certificate, credential.key)
             if self._secure and wanted != self._tls_of:
-                self._tls = _context(*wanted, insecure=config.insecure, least=self._least_tls)
+                self._tls = _build_tls_context(
+                    *wanted, insecure=config.insecure, least=self._least_tls
+                )
                 self._tls_of = wanted
                 self._drop_idle()
         except ConfigError as error:
@@ -173,65 +177,67 @@ class Transport:
 
     async def _send(
         self, method: str, path: str, headers: Headers, body: bytes, credential: Credential
-    ) -> tuple[Answer, ssl.SSLContext | None]:
+    ) -> tuple[ClientResponse, ssl.SSLContext | None]:
         """Send a request; return the response, body unread, and its connection's TLS context."""
         if not _HEADER_NAME.fullmatch(method) or not path.startswith("/"):
             raise ValueError(f"cannot send {method!r} {path!r}: expected a method and /PATH")
         own = [("Host", self._authority), *self._config.headers]
         own += [("Authorization", credential.authorization)] if credential.authorization else []
         own += [("Content-Length", str(len(body)))] if body or method != "GET" else []
-        sent = [_header(name, value) for name, value in (*own, *headers)]
+        sent = [_encode_header(name, value) for name, value in (*own, *headers)]
         target = quote(self._prefix + path, safe=_AS_GIVEN)
         while True:
             tls, idle = self._tls, self._take_idle()
             connection = idle or await self._connect(tls)
             async with self.deadline():
                 try:
-                    return await exchange(connection, method, target, sent, body), tls
+                    return await send_request(connection, method, target, sent, body), tls
                 except UnavailableError as error:
                     if idle is None or method != "GET":
-                        raise self._unreachable(error.__cause__ or error, str(error)) from error
+                        raise self._unreachable_error(
+                            error.__cause__ or error, str(error)
+                        ) from error
             self._drop_idle()  # their server is gone, too
 
-    def _take_idle(self) -> Connection | None:
+    def _take_idle(self) -> ClientConnection | None:
         while self._idle:
             idle = self._idle.pop()
             if not (idle.writer.is_closing() or idle.reader.at_eof() or idle.reader.exception()):
                 return idle
-            _drop(idle)
+            _abort_connection(idle)
         return None
 
     def _drop_idle(self) -> None:
         while self._idle:
-            _drop(self._idle.pop())
+            _abort_connection(self._idle.pop())
 
-    async def _connect(self, tls: ssl.SSLContext | None) -> Connection:
+    async def _connect(self, tls: ssl.SSLContext | None) -> ClientConnection:
         try:
             async with asyncio.timeout(self._connect_s):
                 connection = await self._dial(tls)
         except ssl.SSLCertVerificationError as error:
             raise UntrustedError(self._config.server, error) from error
         except TimeoutError as error:
-            raise self._unreachable(error, "timed out") from error
+            raise self._unreachable_error(error, "timed out") from error
         except (OSError, UnicodeError, UnavailableError) as error:
-            raise self._unreachable(error, str(error)) from error
-        _set_options(connection, _KEEPALIVE)
+            raise self._unreachable_error(error, str(error)) from error
+        _set_tcp_options(connection, _KEEPALIVE)
         self.local_address = (connection.writer.get_extra_info("sockname") or ("",))[0]
         return connection
 
-    async def _dial(self, tls: ssl.SSLContext | None) -> Connection:
+    async def _dial(self, tls: ssl.SSLContext | None) -> ClientConnection:
         name = (self._config.server_name or self._host) if tls else None
         if self._proxy is None:
             streams = await asyncio.open_connection(
                 self._host, self._port, ssl=tls, server_hostname=name, limit=HEAD_BYTES
             )
-            return Connection(*streams)
+            return ClientConnection(*streams)
         connection = await open_tunnel(self._proxy, self._host, self._port)
         if tls:  # a failure closes the connection
             await connection.start_tls(tls, name)
         return connection
 
-    def _unreachable(self, error: BaseException, text: str) -> UnavailableError:
+    def _unreachable_error(self, error: BaseException, text: str) -> UnavailableError:
         # asyncio's own text is "[Errno 111] Connect call failed", once for each address of a name.
         if number := re.search(r"\[Errno (\d+)\]", text):
             text = ("the proxy: " if self._proxy else "") + os.strerror(int(number[1]))
@@ -242,14 +248,14 @@ class Transport:
         )
 
 
-def _header(name: str, value: str) -> tuple[str, str]:
-    """Return a header as `exchange` takes it: the value in UTF-8, one character for each byte."""
+def _encode_header(name: str, value: str) -> tuple[str, str]:
+    """Return a header as `send_request` takes it: the value in UTF-8, one character for each byte."""
     if not _HEADER_NAME.fullmatch(name) or re.search(r"[\r\n\0]", value):
         raise ConfigError(f"cannot send the header {name!r}: it has a forbidden character")
     return name, value.encode().decode("latin-1")
 
 
-def _set_options(connection: Connection, options: dict[str, int]) -> None:
+def _set_tcp_options(connection: ClientConnection, options: dict[str, int]) -> None:
     """Turn keep-alive probes on, and set those TCP options that this system has."""
     if (raw := connection.writer.get_extra_info("socket")) is None:
         return
@@ -260,20 +266,20 @@ def _set_options(connection: Connection, options: dict[str, int]) -> None:
                 raw.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-def _drop(connection: Connection) -> None:
+def _abort_connection(connection: ClientConnection) -> None:
     """Close without waiting for the server's part of the TLS shutdown."""
     connection.writer.transport.abort()
     connection.close()
 
 
-def _context(
+def _build_tls_context(
     ca: bytes, certificate: bytes, key: bytes, *, insecure: bool, least: ssl.TLSVersion
 ) -> ssl.SSLContext:
     try:
         if insecure:
             context = insecure_context()
         else:
-            context = verifying_context(ca or None, legacy=Legacy.KUBECONFIG)
+            context = verifying_context(ca or None, legacy=LegacyCaller.KUBECONFIG)
         if certificate:
             load_key_pair(context, certificate, key)
     except (OSError, ValueError) as error:

@@ -44,7 +44,7 @@ class Servers:
     async def update(self, endpoints: Sequence[str]) -> None:
         """Replace the list of API servers; the one in use stays so if it is listed."""
         self._endpoints = tuple(endpoints)
-        for gone in self._look():
+        for gone in self._reload_addresses():
             await gone.give_up()
 
     async def leave(self, server: Server, *, silent: bool = False) -> None:
@@ -55,7 +55,7 @@ class Servers:
         """
         if self.current is not server:
             return
-        gone = self._look()
+        gone = self._reload_addresses()
         self._at = (self._at + 1) % len(self._servers)
         if len(self._servers) > 1:
             log.debug("switching from API server %s to %s", server.address, self.current.address)
@@ -66,7 +66,7 @@ class Servers:
         for one in gone:
             await one.give_up()
 
-    def _look(self) -> Sequence[Server]:
+    def _reload_addresses(self) -> Sequence[Server]:
         """Reload the API server addresses, and return the servers that are no longer listed.
 
         Afterwards `_at` is the index before that of the server to use next.

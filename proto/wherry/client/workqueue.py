@@ -72,9 +72,9 @@ class WorkQueue:
             if timer.due_s <= due_s:
                 return
             timer.handle.cancel()
-        self._timers[key] = _Timer(due_s, loop.call_at(due_s, self._due, key))
+        self._timers[key] = _Timer(due_s, loop.call_at(due_s, self._on_timer, key))
 
-    def _due(self, key: str) -> None:
+    def _on_timer(self, key: str) -> None:
         self._timers.pop(key, None)
         self.add(key)
 

@@ -21,7 +21,7 @@ def batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
     patched: set[tuple[str, str]] = set()
     for action in actions:
         target = (action.namespace, action.name) if isinstance(action, Patch) else None
-        if run and (target in patched or not _parallel(run[0], action)):
+        if run and (target in patched or not _can_run_in_parallel(run[0], action)):
             yield run
             run, patched = [], set()
         run.append(action)
@@ -31,7 +31,7 @@ def batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
         yield run
 
 
-def _parallel(one: Action, other: Action) -> bool:
+def _can_run_in_parallel(one: Action, other: Action) -> bool:
     """Tell whether two actions may run concurrently.
 
     That holds for deletions that are not `ordered`, creations of one kind, and patches of pods.
@@ -43,7 +43,9 @@ def _parallel(one: Action, other: Action) -> bool:
     return isinstance(one, Delete) and isinstance(other, Delete) and not other.ordered
 
 
-async def each(calls: Sequence[Callable[[], Awaitable[None]]], at_once: int = PARALLEL) -> None:
+async def run_all_bounded(
+    calls: Sequence[Callable[[], Awaitable[None]]], at_once: int = PARALLEL
+) -> None:
     """Run all `calls`, up to `at_once` at a time; a refusal of one does not stop the rest.
 
     Raises:
@@ -51,7 +53,9 @@ async def each(calls: Sequence[Callable[[], Awaitable[None]]], at_once: int = PA
     """
     failures: list[BaseException] = []
     for start in range(0, len(calls), at_once):
-        failures += [e for e in await _together(calls[start : start + at_once]) if e is not None]
+        failures += [
+            e for e in await _run_concurrently(calls[start : start + at_once]) if e is not None
+        ]
         if any(not isinstance(failure, StatusError) for failure in failures):
             break
     if failures:
@@ -67,14 +71,16 @@ async def slow_start(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
     done, size = 0, 1
     while done < len(calls):
         batch = calls[done : done + size]
-        for outcome in await _together(batch):
+        for outcome in await _run_concurrently(batch):
             if isinstance(outcome, BaseException):
                 raise outcome
         done += len(batch)
         size = min(size * 2, PARALLEL)
 
 
-async def _together(calls: Sequence[Callable[[], Awaitable[None]]]) -> list[BaseException | None]:
+async def _run_concurrently(
+    calls: Sequence[Callable[[], Awaitable[None]]],
+) -> list[BaseException | None]:
     """Run `calls` concurrently; return for each its exception, or None on success.
 
     Cancellation waits up to `FINISH_S` for the calls, because the Lease is released afterwards and
@@ -88,3 +94,7 @@ async def _together(calls: Sequence[Callable[[], Awaitable[None]]]) -> list[Base
             async with asyncio.timeout(FINISH_S):
                 await work
         raise
+
+
+# Public name of releases up to 0.3.0.
+each = run_all_bounded

@@ -63,24 +63,24 @@ class InformerSet:
         return iter(self._informers)
 
     @property
-    def _required(self) -> list[Informer[Any]]:
+    def _required_informers(self) -> list[Informer[Any]]:
         return list(self._informers.values())
 
     @property
     def synced(self) -> bool:
         """Tell whether every kind has been listed once."""
-        return all(informer.synced.is_set() for informer in self._required)
+        return all(informer.synced.is_set() for informer in self._required_informers)
 
     async def wait_synced(self) -> None:
         """Wait until every kind has been listed once."""
-        for informer in self._required:
+        for informer in self._required_informers:
             await informer.synced.wait()
 
     async def run(self) -> None:
         """Run all informers until cancelled."""
         async with self._tasks:
             for informer in self._informers.values():
-                self._start(informer)
+                self._start_informer(informer)
 
-    def _start(self, informer: Informer[Any]) -> asyncio.Task[None]:
+    def _start_informer(self, informer: Informer[Any]) -> asyncio.Task[None]:
         return self._tasks.create_task(informer.run(), name=f"informer {informer.kind.qualified}")

@@ -30,7 +30,7 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnavailableError,
     WherryError,
-    is_of_another,
+    is_uid_mismatch,
 )
 from wherry.api.kinds import NAMESPACE, Kind
 from wherry.api.objects import Decoder, Meta
@@ -40,7 +40,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.workqueue import MAX_DELAY_S, WorkQueue
 from wherry.control.batches import FINISH_S as FINISH_S  # released here
 from wherry.control.batches import PARALLEL as PARALLEL  # released here
-from wherry.control.batches import batches, each, slow_start
+from wherry.control.batches import batches, run_all_bounded, slow_start
 from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
 from wherry.control.framework import (
@@ -53,11 +53,11 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Finalize,
+    OutcomeEvents,
     Patch,
     Result,
     Run,
     Source,
-    Telling,
 )
 
 log = logging.getLogger(__name__)
@@ -172,7 +172,7 @@ class Driver:
         self._owns_events = events is None
         self._workers = workers
         self.queue = WorkQueue(rng, most_delay_s=most_delay_s)
-        self._expectations = Expectations(self._look)
+        self._expectations = Expectations(self._look_up_in_cache)
         self._failures: dict[str, str] = {}
         self._uncertain: dict[str, set[tuple[Kind, str]]] = {}
         self._running: dict[str, asyncio.Task[float | None]] = {}
@@ -181,7 +181,7 @@ class Driver:
         for index in controller.indices:
             caches.want_index(index)
         for source in controller.sources:
-            caches.listen(source.kind, self._listener(source))
+            caches.listen(source.kind, self._enqueueing_listener(source))
 
     async def run(self) -> None:
         """Start the workers that reconcile keys, until cancelled; the caches must be synced."""
@@ -189,38 +189,38 @@ class Driver:
             if self._owns_events:
                 self._group.create_task(self._events.run(), name="events")
             for n in range(self._workers):
-                self._group.create_task(self._work(), name=f"{self._controller.name} {n}")
+                self._group.create_task(self._run_worker(), name=f"{self._controller.name} {n}")
 
-    def _listener(self, source: Source) -> Callable[[Any, Any], None]:
-        def changed(old: Any, new: Any) -> None:
+    def _enqueueing_listener(self, source: Source) -> Callable[[Any, Any], None]:
+        def on_change(old: Any, new: Any) -> None:
             for key in source.keys(self._caches, old, new):
                 if source.delay_s:
                     self.queue.add_after(key, source.delay_s)
                 else:
                     self.queue.add(key)
 
-        return changed
+        return on_change
 
-    def _look(self, kind: Kind, key: str) -> Seen | None:
+    def _look_up_in_cache(self, kind: Kind, key: str) -> Seen | None:
         if kind not in self._caches:
             return None
         informer = self._caches[kind]
         obj = informer.get(key)
         return Seen(obj.metadata if obj is not None else None, informer.revision)
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         while True:
             key = await self.queue.get()
             pause_s = 0.0
             try:
-                pause_s = await self._pass(key)
+                pause_s = await self._reconcile_key(key)
             except UnavailableError as error:
                 self._retry_soon(key, error)
             except (ConflictError, NotFoundError) as error:
                 log.debug("%s %s: %s", self._controller.name, key, error)
                 self._retry(key, "conflict")
             except StatusError as error:
-                self._complain(key, error)
+                self._log_failure(key, error)
                 self._retry(key, "refused")
             except Exception:  # a bug in one controller must not stop the others
                 log.exception("%s %s: pass failed", self._controller.name, key)
@@ -228,7 +228,7 @@ class Driver:
             finally:
                 self.queue.done(key, after_s=pause_s)
 
-    def _complain(self, key: str, error: Exception) -> None:
+    def _log_failure(self, key: str, error: Exception) -> None:
         """Log a key's first failure as a warning, and its retries only for debugging."""
         level = logging.DEBUG if self.queue.failures(key) else logging.WARNING
         log.log(level, "%s %s: %s", self._controller.name, key, error)
@@ -242,7 +242,7 @@ class Driver:
         _PASSES.labels(self._controller.name, "unavailable").inc()
         self.queue.add_after(key, UNAVAILABLE_S * (1 + self._rng.random()))
 
-    async def _settle(self, key: str) -> None:
+    async def _resolve_unanswered_creates(self, key: str) -> None:
         """List the kinds whose create calls for `key` got no response, before any is repeated.
 
         The listed objects become expectations, so the next pass is not `current` until the caches
@@ -254,16 +254,16 @@ class Driver:
                 self._expectations.wrote(key, kind, obj.metadata, now_s=now_s)
         self._uncertain.pop(key, None)
 
-    async def _pass(self, key: str) -> float:
+    async def _reconcile_key(self, key: str) -> float:
         """Reconcile `key` once and perform the actions; return the seconds the key must pause."""
-        await self._settle(key)
+        await self._resolve_unanswered_creates(key)
         current = self._expectations.current(key, now_s=self._clock.monotonic())
         failure = self._failures.get(key, "")
         env = Pass(
             self._caches, self._clock.now(), current, failure, self._api, frozenset(self._running)
         )
         result = await self._controller.reconcile(key, env)
-        await self._perform(key, result)
+        await self._perform_actions(key, result)
         self._failures.pop(key, None)
         self.queue.forget(key)
         if not current:
@@ -273,8 +273,8 @@ class Driver:
         _PASSES.labels(self._controller.name, "ok").inc()
         return result.pause_s
 
-    def _start(self, key: str, action: Run) -> None:
-        def ended(task: asyncio.Task[float | None]) -> None:
+    def _start_task(self, key: str, action: Run) -> None:
+        def on_task_done(task: asyncio.Task[float | None]) -> None:
             del self._running[action.name]
             again_s = 0 if task.cancelled() or action.name in self._asked_again else task.result()
             self._asked_again.discard(action.name)
@@ -285,7 +285,7 @@ class Driver:
             self._asked_again.add(action.name)
         else:
             self._running[action.name] = self._group.create_task(self._run_task(key, action))
-            self._running[action.name].add_done_callback(ended)
+            self._running[action.name].add_done_callback(on_task_done)
 
     async def _run_task(self, key: str, action: Run) -> float | None:
         """Run a long task and perform its actions; return the seconds until the key's next pass."""
@@ -294,7 +294,7 @@ class Driver:
             result = await action.work()
             while True:  # the outcome of hours of work outlives a change of the masters
                 with suppress(UnavailableError, ServiceUnavailableError, TimeoutStatusError):
-                    await self._perform(key, result)
+                    await self._perform_actions(key, result)
                     break
                 await asyncio.sleep(UNAVAILABLE_S)
         except Exception as error:  # a bug in one task must not end the others
@@ -309,21 +309,27 @@ class Driver:
             self._task_failures[action.name] = failures
         return result.again_s
 
-    async def _perform(self, key: str, result: Result) -> None:
+    async def _perform_actions(self, key: str, result: Result) -> None:
         for batch in [result.actions] if result.independent else batches(result.actions):
             calls: list[Callable[[], Awaitable[None]]] = []
             for action in batch:
                 if isinstance(action, Create):
-                    calls += [self._call(key, action, orjson.dumps(action.body))] * action.count
+                    calls += [
+                        self._action_callable(key, action, orjson.dumps(action.body))
+                    ] * action.count
                 else:
-                    calls.append(self._call(key, action, b""))
+                    calls.append(self._action_callable(key, action, b""))
             if result.independent:
-                await each(calls, at_once=1)
+                await run_all_bounded(calls, at_once=1)
             else:
-                await (slow_start(calls) if isinstance(batch[0], Create) else each(calls))
+                await (
+                    slow_start(calls) if isinstance(batch[0], Create) else run_all_bounded(calls)
+                )
 
-    def _call(self, key: str, action: Action, body: bytes) -> Callable[[], Awaitable[None]]:
-        async def call() -> None:
+    def _action_callable(
+        self, key: str, action: Action, body: bytes
+    ) -> Callable[[], Awaitable[None]]:
+        async def perform_action() -> None:
             match action:
                 case Emit():
                     self._events.event(action.ref, action.type, action.reason, action.message)
@@ -336,14 +342,14 @@ class Driver:
                 case Delete():
                     await self._delete(key, action)
                 case Finalize():
-                    await self._finalize(action)
+                    await self._finalize_namespace(action)
                 case Run():
-                    self._start(key, action)
+                    self._start_task(key, action)
                 case Cancel():
                     if (task := self._running.get(action.name)) and not task.cancelling():
                         task.cancel()
 
-        return call
+        return perform_action
 
     async def _create(self, key: str, action: Create, body: bytes) -> None:
         try:
@@ -355,15 +361,15 @@ class Driver:
         except ForbiddenError as error:
             if any(cause.reason == "NamespaceTerminating" for cause in error.causes):
                 return  # the namespace controller is about to delete all of this
-            raise self._failed(key, action.telling, error, "") from error
+            raise self._record_failure(key, action.telling, error, "") from error
         except StatusError as error:
-            raise self._failed(key, action.telling, error, "") from error
+            raise self._record_failure(key, action.telling, error, "") from error
         except UnavailableError:
             self._uncertain.setdefault(key, set()).add((action.kind, action.namespace))
             raise
         meta = _decode(raw).metadata
         self._expectations.wrote(key, action.kind, meta, now_s=self._clock.monotonic())
-        self._succeeded(action.telling, meta.name)
+        self._record_success_event(action.telling, meta.name)
 
     async def _patch(self, key: str, action: Patch) -> None:
         guard = {"uid": action.uid, "resourceVersion": action.revision}
@@ -376,14 +382,14 @@ class Driver:
         except NotFoundError:
             return
         except StatusError as error:
-            if isinstance(error, InvalidError) and is_of_another(error):
+            if isinstance(error, InvalidError) and is_uid_mismatch(error):
                 raise ConflictError(error.message) from error
-            if isinstance(error, ConflictError) or not _tells_failure(action.telling):
+            if isinstance(error, ConflictError) or not _has_failure_event(action.telling):
                 raise
-            raise self._failed(key, action.telling, error, action.name) from error
+            raise self._record_failure(key, action.telling, error, action.name) from error
         answer = _decode(raw).metadata
         self._expectations.wrote(key, action.kind, answer, now_s=self._clock.monotonic())
-        self._succeeded(action.telling, action.name)
+        self._record_success_event(action.telling, action.name)
 
     async def _apply(self, key: str, action: Apply) -> None:
         body, manager = orjson.dumps(action.body), self._controller.name
@@ -394,7 +400,7 @@ class Driver:
         except (ConflictError, NotFoundError):
             raise
         except StatusError as error:
-            raise self._failed(key, None, error, action.name) from error
+            raise self._record_failure(key, None, error, action.name) from error
         answer = _decode(raw).metadata
         self._expectations.wrote(key, action.kind, answer, now_s=self._clock.monotonic())
 
@@ -416,14 +422,14 @@ class Driver:
                 raise
             return  # another of that name
         except StatusError as error:
-            raise self._failed(key, action.telling, error, action.name) from error
+            raise self._record_failure(key, action.telling, error, action.name) from error
         object_key = f"{action.namespace}/{action.name}" if action.namespace else action.name
         self._expectations.deleted(
             key, action.kind, object_key, action.uid, now_s=self._clock.monotonic()
         )
-        self._succeeded(action.telling, action.name)
+        self._record_success_event(action.telling, action.name)
 
-    async def _finalize(self, action: Finalize) -> None:
+    async def _finalize_namespace(self, action: Finalize) -> None:
         namespace = orjson.loads(await self._api.get(NAMESPACE, action.name))
         if namespace["metadata"].get("uid") != action.uid:
             return
@@ -433,13 +439,13 @@ class Driver:
         body = orjson.dumps(namespace)
         await self._api.update(NAMESPACE, action.name, body, subresource="finalize")
 
-    def _succeeded(self, telling: Telling | None, name: str) -> None:
+    def _record_success_event(self, telling: OutcomeEvents | None, name: str) -> None:
         if telling is not None and telling.success is not None:
             reason, text = telling.success
             self._events.event(telling.ref, "Normal", reason, text.replace("{name}", name))
 
-    def _failed(
-        self, key: str, telling: Telling | None, error: StatusError, name: str
+    def _record_failure(
+        self, key: str, telling: OutcomeEvents | None, error: StatusError, name: str
     ) -> StatusError:
         self._failures[key] = error.message
         if telling is not None and telling.failure is not None:
@@ -449,5 +455,5 @@ class Driver:
         return error
 
 
-def _tells_failure(telling: Telling | None) -> bool:
+def _has_failure_event(telling: OutcomeEvents | None) -> bool:
     return telling is not None and telling.failure is not None

@@ -91,13 +91,13 @@ class Expectations:
 
     def current(self, key: str, *, now_s: float) -> bool:
         """Tell whether the caches show all writes of earlier passes for `key`."""
-        unmet = [e for e in self._expected.get(key, ()) if self._unmet(e, now_s)]
+        unmet = [e for e in self._expected.get(key, ()) if self._is_unmet(e, now_s)]
         if unmet:
             self._expected[key] = unmet
         else:
             self._expected.pop(key, None)
         return not unmet
 
-    def _unmet(self, expected: Expected, now_s: float) -> bool:
+    def _is_unmet(self, expected: Expected, now_s: float) -> bool:
         seen = self._look(expected.kind, expected.key)  # None: its definition was deleted since
         return seen is not None and now_s < expected.until_s and not is_met(expected, seen)

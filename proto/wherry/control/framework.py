@@ -28,7 +28,7 @@ class Emit:
 
 
 @dataclass(frozen=True, slots=True)
-class Telling:
+class OutcomeEvents:
     """The Events that report the outcome of an action on `ref`.
 
     `success` and `failure` are (reason, text); in the text `{name}` stands for the object
@@ -52,7 +52,7 @@ class Create:
     body: Json
     count: int = 1
     exists_ok: bool = False
-    telling: Telling | None = None
+    telling: OutcomeEvents | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class Patch:
     subresource: str = ""
     uid: str = ""
     revision: str = ""
-    telling: Telling | None = None
+    telling: OutcomeEvents | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ class Delete:
     grace_s: int | None = None
     propagation: str = ""
     revision: str = ""
-    telling: Telling | None = None
+    telling: OutcomeEvents | None = None
     ordered: bool = False
 
 
@@ -293,17 +293,17 @@ class Controller(Protocol):
 
 def own_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Map a watch event to the changed object's own key, for reconciling."""
-    return (_any(old, new).metadata.key,)
+    return (_new_or_old(old, new).metadata.key,)
 
 
-def nobody(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+def no_keys(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     """Map a watch event to no key, for a kind whose cache the controller only reads."""
     return ()
 
 
 def namespace_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Map a watch event to the changed object's namespace as the key to reconcile."""
-    return (_any(old, new).metadata.namespace,)
+    return (_new_or_old(old, new).metadata.namespace,)
 
 
 def controller_keys(kind: Kind) -> Keys:
@@ -312,7 +312,7 @@ def controller_keys(kind: Kind) -> Keys:
     The keys of both the old and the new object's controller are returned.
     """
 
-    def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    def owner_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
         found = set()
         for obj in (old, new):
             ref = obj.metadata.controller if obj is not None else None
@@ -320,10 +320,10 @@ def controller_keys(kind: Kind) -> Keys:
                 found.add(f"{obj.metadata.namespace}/{ref.name}")
         return found
 
-    return keys
+    return owner_keys
 
 
-def _any(old: Any, new: Any) -> Any:
+def _new_or_old(old: Any, new: Any) -> Any:
     return old if new is None else new
 
 
@@ -377,3 +377,8 @@ def controller_reference(kind: Kind, meta: ObjectMeta) -> Json:
         "controller": True,
         "blockOwnerDeletion": True,
     }
+
+
+# Public names of releases up to 0.3.0.
+Telling = OutcomeEvents
+nobody = no_keys

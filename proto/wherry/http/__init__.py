@@ -4,7 +4,7 @@
 large. `connection` serves one client: requests and answers in order (`encode`), streams, upgrades.
 `server` listens, enforces the bounds on all connections (`bounds`), and drains. The handler
 (`wherry.apiserver.rest`) gives a request its meaning: an async function from `Request` to
-`Response`, `Stream` or `Upgrade` (`message`).
+`Response`, `StreamingResponse` or `Upgrade` (`message`).
 
 Why not a framework: docs/adr/0020.
 """
@@ -12,11 +12,11 @@ Why not a framework: docs/adr/0020.
 from wherry.http.message import (
     Handler,
     Limits,
-    Peer,
+    RemoteClient,
     Reply,
     Request,
     Response,
-    Stream,
+    StreamingResponse,
     Tunnel,
     Upgrade,
 )
@@ -26,11 +26,11 @@ __all__ = [
     "Handler",
     "HttpServer",
     "Limits",
-    "Peer",
+    "RemoteClient",
     "Reply",
     "Request",
     "Response",
-    "Stream",
+    "StreamingResponse",
     "Tunnel",
     "Upgrade",
 ]

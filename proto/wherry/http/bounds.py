@@ -49,7 +49,7 @@ class Deadlines:
         self._stalled_since: float | None = None
         self._handled_since: float | None = None
 
-    def reading(self, now: float, *, in_headers: bool, in_body: bool) -> None:
+    def update_read_timers(self, now: float, *, in_headers: bool, in_body: bool) -> None:
         """Start or clear the header and body timers, by the parser's state after a read."""
         if not in_headers:
             self._headers_since = None
@@ -64,22 +64,22 @@ class Deadlines:
         """Clear the header and body timers, after a request has been fully received."""
         self._headers_since = self._body_since = None
 
-    def answered(self, now: float) -> None:
+    def start_idle_timer(self, now: float) -> None:
         """Start the connection's idle timer, after a response has been sent."""
         self._answered = True
         self._sending = False
         self._idle_since = now
         self._handled_since = None
 
-    def sending(self) -> None:
+    def mark_sending(self) -> None:
         """Mark a large response as begun; its memory then counts as held only during stalls."""
         self._sending = True
 
-    def stalled(self, now: float) -> None:
+    def start_stall_timer(self, now: float) -> None:
         """Start the write-stall timer, because the client has stopped reading its response."""
         self._stalled_since = now
 
-    def flowing(self) -> None:
+    def clear_stall_timer(self) -> None:
         """Clear the write-stall timer, because the client reads its response again."""
         self._stalled_since = None
 
@@ -97,19 +97,19 @@ class Deadlines:
         begun = self._headers_since if self._body_since is None else self._body_since
         return self._idle_since if begun is None else begun
 
-    def overdue(self, now: float) -> bool:
+    def is_client_too_slow(self, now: float) -> bool:
         """Tell whether the client is too slow in sending its request or reading its answer."""
         return (
-            _before(self._stalled_since, now - self._limits.write_stall_s)
-            or _before(self._headers_since, now - self._limits.header_s)
-            or _before(self._body_since, now - self._limits.body_s)
+            _began_before(self._stalled_since, now - self._limits.write_stall_s)
+            or _began_before(self._headers_since, now - self._limits.header_s)
+            or _began_before(self._body_since, now - self._limits.body_s)
         )
 
     def handled_too_long(self, now: float) -> bool:
         """Tell whether the handler has taken longer than the request's time-out."""
         if self._handled_since is None:
             self._handled_since = now
-        return _before(self._handled_since, now - self._limits.request_s)
+        return _began_before(self._handled_since, now - self._limits.request_s)
 
     def idle_too_long(self, now: float) -> bool:
         """Tell whether the idle timeout has passed; before a first request, `header_s` applies."""
@@ -117,12 +117,12 @@ class Deadlines:
         return self._idle_since < now - patience_s
 
 
-def _before(since: float | None, limit: float) -> bool:
+def _began_before(since: float | None, limit: float) -> bool:
     return since is not None and since < limit
 
 
 @dataclass(slots=True)
-class Lane:
+class InFlightCounter:
     """Counts the reads, or the writes, in flight against their limit."""
 
     most: int
@@ -130,42 +130,42 @@ class Lane:
     count: int = 0
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Whether the limit is reached."""
         return 0 < self.most <= self.count
 
 
-class Flight:
+class InFlightLimiter:
     """Counts the HTTP requests in flight, with separate limits for reads and writes."""
 
     def __init__(self, limits: Limits, is_long_running: Callable[[Request], bool]) -> None:
         self._is_long_running = is_long_running
-        self.reads = Lane(limits.in_flight)
-        self.writes = Lane(limits.mutating_in_flight)
+        self.reads = InFlightCounter(limits.in_flight)
+        self.writes = InFlightCounter(limits.mutating_in_flight)
 
-    def lane(self, request: Request) -> Lane | None:
+    def counter_for(self, request: Request) -> InFlightCounter | None:
         """Return the in-flight counter, reads or writes, for `request`; None if long-running."""
         if self._is_long_running(request):
             return None
         return self.reads if request.method in _READS else self.writes
 
 
-class Holder(Protocol):
-    """A connection whose memory `Holdings` accounts for, and may free by cutting it."""
+class BufferHolder(Protocol):
+    """A connection whose memory `BufferBudget` accounts for, and may free by cutting it."""
 
     held: int
-    """The bytes that the connection holds; `Holdings` sets it."""
+    """The bytes that the connection holds; `BufferBudget` sets it."""
 
     def holding_since(self) -> float:
         """Return the monotonic time since which the client has tied up buffer memory."""
         ...
 
-    def cut(self) -> None:
+    def drop_connection(self) -> None:
         """Close the connection, which frees its memory."""
         ...
 
 
-class Holdings:
+class BufferBudget:
     """Limits the buffer memory of all HTTP connections together.
 
     Large responses queue for memory, and the connections of slow clients are closed.
@@ -173,7 +173,7 @@ class Holdings:
 
     def __init__(self, most_bytes: int) -> None:
         self._most = most_bytes
-        self._holders: set[Holder] = set()
+        self._holders: set[BufferHolder] = set()
         self._queue: dict[Callable[[], None], int] = {}
         """The wake-up and the size of each waiting answer."""
         self.largest = most_bytes // 4
@@ -184,7 +184,7 @@ class Holdings:
         """Connections cut so far."""
         self.cut_bytes = 0
 
-    def hold(self, holder: Holder, size: int, now: float) -> None:
+    def record_usage(self, holder: BufferHolder, size: int, now: float) -> None:
         """Note how much a connection holds now; closes connections if the total is too large."""
         grown = size - holder.held
         self.bytes += grown
@@ -201,7 +201,7 @@ class Holdings:
     def enqueue(self, wake: Callable[[], None], size: int) -> bool:
         """Queue a large response of `size` bytes for memory; return False if the queue is full.
 
-        After True, the caller waits until `is_due`, and must then call `leave`.
+        After True, the caller waits until `may_send`, and must then call `dequeue`.
         """
         size = min(size, self.largest)
         if sum(self._queue.values()) + size > _QUEUED * self._most:
@@ -209,7 +209,7 @@ class Holdings:
         self._queue[wake] = size
         return True
 
-    def is_due(self, wake: Callable[[], None], now: float) -> bool:
+    def may_send(self, wake: Callable[[], None], now: float) -> bool:
         """Tell whether the response queued as `wake` is first in line and fits into memory.
 
         If it is first and does not fit, stalled connections are closed to make room.
@@ -218,10 +218,12 @@ class Holdings:
         if first != wake:
             return False
         if not self._fits(size):
-            self._cut_down(_ROOM * self._most - size, latest=now - _QUEUE_PATIENCE_S)
+            self._drop_slowest_connections(
+                _ROOM * self._most - size, latest=now - _QUEUE_PATIENCE_S
+            )
         return self._fits(size)
 
-    def leave(self, wake: Callable[[], None]) -> None:
+    def dequeue(self, wake: Callable[[], None]) -> None:
         """Remove the response queued as `wake`, and wake the next one if it fits into memory."""
         del self._queue[wake]
         if self._queue:
@@ -240,13 +242,15 @@ class Holdings:
         if not urgent and self._looked_at == now:
             return  # the order changes only when the clock moves on
         self._looked_at = now
-        self._cut_down(_ROOM * self._most, latest=now if urgent else now - _PATIENCE_S)
+        self._drop_slowest_connections(
+            _ROOM * self._most, latest=now if urgent else now - _PATIENCE_S
+        )
 
-    def _cut_down(self, size: float, *, latest: float) -> None:
+    def _drop_slowest_connections(self, size: float, *, latest: float) -> None:
         waiting = sorted((one.holding_since(), -one.held, id(one), one) for one in self._holders)
         for since, _, _, one in waiting:
             if since > latest or self.bytes <= size:
                 break
             self.cut += 1
             self.cut_bytes += one.held
-            one.cut()
+            one.drop_connection()

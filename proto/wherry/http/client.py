@@ -30,7 +30,7 @@ _WORDS = {
 
 
 @dataclass(slots=True)
-class Connection:
+class ClientConnection:
     """An open connection; its owner closes it."""
 
     reader: asyncio.StreamReader
@@ -60,13 +60,13 @@ class Connection:
 
 
 @dataclass(slots=True)
-class Answer:
+class ClientResponse:
     """An HTTP response whose body is still unread; `head` is the status line and headers.
 
     `head` includes the empty line that ends the headers.
     """
 
-    connection: Connection
+    connection: ClientConnection
     status: int
     head: bytes
     headers: Sequence[tuple[str, str]]
@@ -80,7 +80,7 @@ class Answer:
             BadGatewayError: it broke off.
         """
         try:
-            async with aclosing(self._pieces()) as pieces:
+            async with aclosing(self._read_body_chunks()) as pieces:
                 async for piece in pieces:
                     yield piece
         finally:
@@ -93,15 +93,15 @@ class Answer:
             BadGatewayError: it broke off, or is longer than `most_bytes`.
         """
         body = bytearray()
-        async with aclosing(self._pieces()) as pieces:
+        async with aclosing(self._read_body_chunks()) as pieces:
             async for piece in pieces:
                 body += piece
                 if most_bytes is not None and len(body) > most_bytes:
                     raise BadGatewayError(f"the answer is longer than {most_bytes} bytes")
         return bytes(body)
 
-    async def _pieces(self) -> AsyncGenerator[bytes, None]:
-        collector = _Body()
+    async def _read_body_chunks(self) -> AsyncGenerator[bytes, None]:
+        collector = _BodyCollector()
         parser = collector.parser = httptools.HttpResponseParser(collector)
         data = self.head
         try:
@@ -128,7 +128,7 @@ class Answer:
 
 
 @dataclass(slots=True)
-class _Body:
+class _BodyCollector:
     """Collects the body from httptools; `framed` if it has a length or chunks."""
 
     parts: list[bytes] = field(default_factory=list)
@@ -151,13 +151,13 @@ class _Body:
         self.keep_alive = self.parser.should_keep_alive()
 
 
-async def exchange(
-    connection: Connection,
+async def send_request(
+    connection: ClientConnection,
     method: str,
     target: str,
     headers: Sequence[tuple[str, str]],
     body: bytes = b"",
-) -> Answer:
+) -> ClientResponse:
     """Send a request and return the head of the answer, skipping interim responses (100, 103).
 
     The body is handed over whole: an answer may come before all of it was taken. When this fails
@@ -171,9 +171,9 @@ async def exchange(
         connection.writer.write(("\r\n".join(lines) + "\r\n\r\n").encode("latin-1") + body)
         while True:
             head = _normalize_head(await _receive_head(connection.reader))
-            status, answered = read_head(head)
+            status, answered = parse_response_head(head)
             if status >= 200 or status == 101:
-                return Answer(connection, status, head, answered)
+                return ClientResponse(connection, status, head, answered)
     except (OSError, ValueError, EOFError, asyncio.LimitOverrunError) as error:
         connection.writer.transport.abort()
         raise UnavailableError(_WORDS.get(type(error), "") or str(error)) from error
@@ -220,7 +220,7 @@ def _normalize_head(lines: list[bytes]) -> bytes:
     return b"\r\n".join(kept) + b"\r\n\r\n"
 
 
-def read_head(head: bytes) -> tuple[int, list[tuple[str, str]]]:
+def parse_response_head(head: bytes) -> tuple[int, list[tuple[str, str]]]:
     """Return the status and the headers of an answer's head, which ends with an empty line.
 
     Raises:

@@ -30,21 +30,21 @@ from wherry.api.errors import (
     TooManyRequestsError,
 )
 from wherry.http import encode
-from wherry.http.bounds import Deadlines, Flight, Holdings
+from wherry.http.bounds import BufferBudget, Deadlines, InFlightLimiter
 from wherry.http.message import (
     Handler,
     Limits,
-    Peer,
-    Pieces,
+    PiecewiseBody,
+    RemoteClient,
     Reply,
     Request,
     Response,
-    Stream,
+    StreamingResponse,
     Upgrade,
     status_response,
 )
 from wherry.http.parser import RequestParser
-from wherry.pki.tls import presented
+from wherry.pki.tls import peer_certificate_chain
 from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
@@ -76,7 +76,7 @@ class _Wakeup:
             self._future = None
 
 
-class Output:
+class ConnectionWriter:
     """The sending half of an HTTP connection, which blocks writers while the client is slow."""
 
     def __init__(self, transport: asyncio.Transport, deadlines: Deadlines) -> None:
@@ -88,12 +88,12 @@ class Output:
         self._unsent = 0
 
     @property
-    def closing(self) -> bool:
+    def is_closing(self) -> bool:
         """Whether nothing can be sent any more."""
         return self.lost or self._transport.is_closing()
 
     @property
-    def held(self) -> int:
+    def buffered_bytes(self) -> int:
         """The bytes of a response or stream that are buffered because the client is slow."""
         if self._writable is None and not self._unsent:
             return 0
@@ -107,16 +107,16 @@ class Output:
         """Block writers and start the stall timer, because the transport's buffer is full."""
         if self._writable is None:
             self._writable = asyncio.get_running_loop().create_future()
-            self._deadlines.stalled(now)
+            self._deadlines.start_stall_timer(now)
 
     def resume(self) -> None:
         """Unblock writers and clear the stall timer, because the client has caught up."""
         if self._writable is not None and not self._writable.done():
             self._writable.set_result(None)
         self._writable = None
-        self._deadlines.flowing()
+        self._deadlines.clear_stall_timer()
 
-    def end(self) -> None:
+    def mark_lost(self) -> None:
         """Mark the connection as lost and unblock writers; the next write raises."""
         self.lost = True
         self.resume()
@@ -133,14 +133,14 @@ class Output:
         if self._writable is not None:
             await self._writable
 
-    async def send(self, head: bytes, body: bytes | Pieces) -> None:
+    async def send(self, head: bytes, body: bytes | PiecewiseBody) -> None:
         """Send a response's head and body, a large body in slices, waiting for a slow client."""
         if isinstance(body, bytes) and len(body) < _SMALL_BYTES:
             await self.write(head + body)
             return
         self._unsent = len(head) + len(body)
         try:
-            for count, piece in enumerate(encode.slices(head, body), 1):
+            for count, piece in enumerate(encode.response_slices(head, body), 1):
                 self._unsent -= len(piece)
                 await self.write(piece)
                 if count % _SLICES_PER_TURN == 0:
@@ -148,21 +148,21 @@ class Output:
         finally:
             self._unsent = 0
 
-    def push(self, piece: bytes) -> bool:
+    def try_send(self, piece: bytes) -> bool:
         """Send a piece of a stream now; False when the client does not keep up, or is gone."""
-        if self._writable is not None or self.closing:
+        if self._writable is not None or self.is_closing:
             return False
-        self._transport.write(encode.chunk(piece))
+        self._transport.write(encode.encode_chunk(piece))
         return True
 
 
-class Upgraded:
+class UpgradedTunnel:
     """The `Tunnel` that an upgraded handler reads and writes.
 
     A client that sends faster than the handler reads is no longer read from.
     """
 
-    def __init__(self, transport: asyncio.Transport, output: Output) -> None:
+    def __init__(self, transport: asyncio.Transport, output: ConnectionWriter) -> None:
         self._transport = transport
         self._output = output
         self._inbox: list[bytes] = []
@@ -175,14 +175,14 @@ class Upgraded:
         if data:
             self._inbox.append(data)
             self._inbox_bytes += len(data)
-        if self._inbox_bytes > _INBOX_BYTES and not self._output.closing:
+        if self._inbox_bytes > _INBOX_BYTES and not self._output.is_closing:
             self._full = True
             self._transport.pause_reading()
         self._wakeup.wake()
 
     def is_reset(self) -> bool:
         """Tell whether the client has gone while it is not read from, which no event reports."""
-        if not self._full or self._output.closing:
+        if not self._full or self._output.is_closing:
             return False
         sock = self._transport.get_extra_info("socket")
         return sock is not None and bool(sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
@@ -190,13 +190,13 @@ class Upgraded:
     async def read(self) -> bytes:
         """Return the next bytes from the client; b"" once the connection has closed."""
         while not self._inbox:
-            if self._output.closing:
+            if self._output.is_closing:
                 return b""
             await self._wakeup.wait()
         data = b"".join(self._inbox)
         self._inbox.clear()
         self._inbox_bytes = 0
-        if self._full and not self._output.closing:
+        if self._full and not self._output.is_closing:
             self._full = False
             self._transport.resume_reading()
         return data
@@ -206,12 +206,12 @@ class Upgraded:
         await self._output.write(data)
 
 
-class Handling:
+class HandlerRunner:
     """Calls the handler for one connection, and turns its errors into answers."""
 
     __slots__ = ("_deadlines", "_flight", "_handler", "_late", "active")
 
-    def __init__(self, handler: Handler, flight: Flight, deadlines: Deadlines) -> None:
+    def __init__(self, handler: Handler, flight: InFlightLimiter, deadlines: Deadlines) -> None:
         self._handler = handler
         self._flight = flight
         self._deadlines = deadlines
@@ -219,7 +219,7 @@ class Handling:
         self.active = False
         """Whether the handler runs now."""
 
-    def check(self, now: float, task: asyncio.Task[None]) -> None:
+    def check_timeout(self, now: float, task: asyncio.Task[None]) -> None:
         """Cancel `task`, which runs the handler, if the request timeout has passed.
 
         This is called about once a second, which costs less than a timer for each request.
@@ -228,10 +228,10 @@ class Handling:
             self._late = task
             task.cancel()
 
-    async def reply(self, request: Request) -> Reply:
+    async def call_handler(self, request: Request) -> Reply:
         """Call the handler; return its reply, or a Status response for an error or overload."""
-        lane = self._flight.lane(request)
-        if lane is not None and lane.full:
+        lane = self._flight.counter_for(request)
+        if lane is not None and lane.is_full:
             busy = TooManyRequestsError(
                 "too many requests, please try again later", retry_after_s=1
             )
@@ -244,7 +244,7 @@ class Handling:
         except StatusError as error:
             return status_response(error)
         except (TimeoutError, asyncio.CancelledError) as error:
-            if isinstance(error, asyncio.CancelledError) and not self._given_up():
+            if isinstance(error, asyncio.CancelledError) and not self._has_timed_out():
                 raise
             return status_response(TimeoutStatusError(OUT_OF_TIME))
         except Exception:  # a bug: its text is for the log, not for the client
@@ -260,12 +260,12 @@ class Handling:
                 self._late.uncancel()
                 self._late = None
 
-    def _given_up(self) -> bool:
+    def _has_timed_out(self) -> bool:
         """Tell whether the handler was cancelled because it took too long, and for nothing else."""
         return self._late is not None and self._late.cancelling() == 1
 
 
-class Phase(Enum):
+class ConnectionPhase(Enum):
     """The state of a connection."""
 
     IDLE = auto()
@@ -275,34 +275,34 @@ class Phase(Enum):
     CLOSED = auto()
 
 
-class Host(Protocol):
+class ConnectionOwner(Protocol):
     """The server, as a connection sees it."""
 
     handler: Handler
     limits: Limits
-    flight: Flight
-    holdings: Holdings
+    flight: InFlightLimiter
+    holdings: BufferBudget
     draining: bool
     now: float
     date: str
     rng: Random
 
-    def opened(self, connection: "Connection") -> asyncio.Task[None]:
+    def on_connection_opened(self, connection: "ServerConnection") -> asyncio.Task[None]:
         """Register a new connection with the server, and return the task that serves it."""
         ...
 
-    def closed(self, connection: "Connection") -> None:
+    def on_connection_closed(self, connection: "ServerConnection") -> None:
         """Remove a connection that has ended from the server's set of connections."""
         ...
 
 
-class Connection(asyncio.Protocol):
+class ServerConnection(asyncio.Protocol):
     """One client's HTTP/1.1 connection: parses its requests, and answers them in order."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: ConnectionOwner) -> None:
         self._host = host
         self._limits = host.limits
-        self._phase = Phase.IDLE
+        self._phase = ConnectionPhase.IDLE
         self._requests: deque[Request] = deque()
         self._unfed = b""
         self._reading = True
@@ -313,9 +313,9 @@ class Connection(asyncio.Protocol):
         self._large = False
         """Whether the answer under way has to wait for room, or has got it."""
         self._wakeup = _Wakeup()
-        self._upgraded: Upgraded | None = None
+        self._upgraded: UpgradedTunnel | None = None
         self._deadlines = Deadlines(host.limits, host.now)
-        self._handling = Handling(host.handler, host.flight, self._deadlines)
+        self._handling = HandlerRunner(host.handler, host.flight, self._deadlines)
         self.held = 0
 
     # The transport's side
@@ -323,26 +323,30 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Set up the parser and start serving, after the TLS handshake; abort if draining."""
         self._transport = cast("asyncio.Transport", transport)
-        self._output = Output(self._transport, self._deadlines)
+        self._output = ConnectionWriter(self._transport, self._deadlines)
         if self._host.draining:  # a handshake that ended after everything else did
-            self._phase = Phase.CLOSED
+            self._phase = ConnectionPhase.CLOSED
             self._transport.abort()
             return
         address = transport.get_extra_info("peername") or ("",)
         tls = transport.get_extra_info("ssl_object")
         subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
-        peer = Peer(str(address[0]), presented(tls) if tls is not None else None, subject=subject)
-        self._parser = RequestParser(self._limits, peer, self._enqueue, self._expect)
-        self._task = self._host.opened(self)
+        peer = RemoteClient(
+            str(address[0]),
+            peer_certificate_chain(tls) if tls is not None else None,
+            subject=subject,
+        )
+        self._parser = RequestParser(self._limits, peer, self._enqueue, self._on_expect_continue)
+        self._task = self._host.on_connection_opened(self)
 
     def data_received(self, data: bytes) -> None:
         """Pass bytes from the client to the request parser, or to the upgraded tunnel."""
-        if self._phase is Phase.CLOSED or self._parser.refused is not None:
+        if self._phase is ConnectionPhase.CLOSED or self._parser.refused is not None:
             return
         if self._upgraded is not None:
             self._upgraded.feed(data)
             return
-        self._feed(data)
+        self._feed_parser(data)
         self._throttle()
         self._wakeup.wake()
 
@@ -352,54 +356,54 @@ class Connection(asyncio.Protocol):
     def pause_writing(self) -> None:
         """Block writers and count the buffered memory, as the transport's buffer is full."""
         self._output.pause(self._host.now)
-        self._hold()
+        self._report_buffer_usage()
 
     def resume_writing(self) -> None:
         """Unblock writers and recount the buffered memory, as the client has caught up."""
         self._output.resume()
-        self._hold()
+        self._report_buffer_usage()
 
     def connection_lost(self, _exc: Exception | None) -> None:
         """Release the connection's resources, and cancel a running handler or stream."""
-        self._output.end()
+        self._output.mark_lost()
         if self._goodbye is not None:
             self._goodbye.cancel()
         if self._task is None:
             return
         self._parser.detach()
-        self._host.closed(self)
-        self._hold()
+        self._host.on_connection_closed(self)
+        self._report_buffer_usage()
         if self._upgraded is not None:
             self._upgraded.feed(b"")
         self._wakeup.wake()
-        if self._phase is Phase.STREAMING or self._handling.active:
+        if self._phase is ConnectionPhase.STREAMING or self._handling.active:
             self._task.cancel()
 
-    def _feed(self, data: bytes) -> None:
-        self._unfed = self._parser.feed(data, self._wants_more)
-        self._deadlines.reading(
+    def _feed_parser(self, data: bytes) -> None:
+        self._unfed = self._parser.feed(data, self._can_queue_more)
+        self._deadlines.update_read_timers(
             self._host.now, in_headers=self._parser.in_headers, in_body=self._parser.in_body
         )
         if self._parser.upgraded is not None:
-            self._tunnelled().feed(self._parser.upgraded)
+            self._ensure_tunnel().feed(self._parser.upgraded)
         if self._parser.in_body or self._parser.in_headers or self.held:
-            self._hold()
+            self._report_buffer_usage()
 
-    def _hold(self) -> None:
+    def _report_buffer_usage(self) -> None:
         """Report the memory held for this client; small complete requests do not count."""
         size = 0
-        if not self._output.closing:
-            size = self._output.held
+        if not self._output.is_closing:
+            size = self._output.buffered_bytes
             if self._large:
                 size = min(size, self._host.holdings.largest)
-            size += self._parser.held + self._queued_bytes()
+            size += self._parser.buffered_bytes + self._queued_bytes()
         if size != self.held:
-            self._host.holdings.hold(self, size, self._host.now)
+            self._host.holdings.record_usage(self, size, self._host.now)
 
     def _queued_bytes(self) -> int:
         return sum(len(request.body) + len(request.target) for request in self._requests)
 
-    def _wants_more(self) -> bool:
+    def _can_queue_more(self) -> bool:
         waiting = len(self._requests)
         return waiting < self._limits.pipeline and (
             waiting < 2 or self._queued_bytes() <= self._limits.body_bytes
@@ -409,17 +413,17 @@ class Connection(asyncio.Protocol):
         self._deadlines.request_complete()
         self._requests.append(request)
 
-    def _expect(self) -> None:
+    def _on_expect_continue(self) -> None:
         self._continue_due = True
-        self._continue()
+        self._send_continue_if_due()
 
-    def _continue(self) -> None:
-        if self._continue_due and self._phase is Phase.IDLE and not self._requests:
+    def _send_continue_if_due(self) -> None:
+        if self._continue_due and self._phase is ConnectionPhase.IDLE and not self._requests:
             self._continue_due = False
             self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def _throttle(self) -> None:
-        full = self._upgraded is None and (bool(self._unfed) or not self._wants_more())
+        full = self._upgraded is None and (bool(self._unfed) or not self._can_queue_more())
         if full == self._reading and not self._transport.is_closing():
             self._reading = not full
             if full:
@@ -429,9 +433,9 @@ class Connection(asyncio.Protocol):
 
     # The server's side
 
-    def check(self, now: float) -> None:
+    def check_deadlines(self, now: float) -> None:
         """Cut the connection if a deadline has passed; called about every second."""
-        if self._deadlines.overdue(now):
+        if self._deadlines.is_client_too_slow(now):
             self._transport.abort()
         elif self._upgraded is not None and self._task is not None and self._upgraded.is_reset():
             self._transport.abort()
@@ -440,20 +444,22 @@ class Connection(asyncio.Protocol):
             self._wakeup.wake()
         elif self._handling.active:
             if self._task is not None:
-                self._handling.check(now, self._task)
+                self._handling.check_timeout(now, self._task)
         elif (
-            self._phase is Phase.IDLE
+            self._phase is ConnectionPhase.IDLE
             and not (self._requests or self._parser.in_body)
             and self._deadlines.idle_too_long(now)
         ):
             self._close_soon()
 
-    def end(self) -> None:
+    def begin_drain(self) -> None:
         """Drain the connection: close it if idle, end a stream, let other requests finish."""
         self._ending = True
-        if self._phase is Phase.CLOSED or (self._phase is Phase.IDLE and not self._requests):
+        if self._phase is ConnectionPhase.CLOSED or (
+            self._phase is ConnectionPhase.IDLE and not self._requests
+        ):
             self._close_soon()
-        elif self._phase is Phase.STREAMING and self._task is not None:
+        elif self._phase is ConnectionPhase.STREAMING and self._task is not None:
             self._task.cancel()
 
     def _close_soon(self) -> None:
@@ -469,7 +475,9 @@ class Connection(asyncio.Protocol):
 
         Return None while it answers.
         """
-        if self._phase is Phase.CLOSED or (self._phase is Phase.IDLE and not self._requests):
+        if self._phase is ConnectionPhase.CLOSED or (
+            self._phase is ConnectionPhase.IDLE and not self._requests
+        ):
             return self._deadlines.waiting_since()
         return None
 
@@ -487,50 +495,50 @@ class Connection(asyncio.Protocol):
         """Return the monotonic time since which the client has tied up buffer memory."""
         return self._deadlines.holding_since()
 
-    def cut(self) -> None:
+    def drop_connection(self) -> None:
         """Cut the connection and free its memory."""
         self._transport.abort()
-        self._hold()
+        self._report_buffer_usage()
 
     async def serve(self) -> None:
         """Answer the connection's requests in order, until the client or the server ends it."""
         try:
-            while (request := await self._next()) is not None:
-                self._phase = Phase.BUSY
-                if not await self._answer(request):
+            while (request := await self._next_request()) is not None:
+                self._phase = ConnectionPhase.BUSY
+                if not await self._handle_request(request):
                     break
-                self._deadlines.answered(self._host.now)
-                self._phase = Phase.IDLE
+                self._deadlines.start_idle_timer(self._host.now)
+                self._phase = ConnectionPhase.IDLE
             if self._parser.refused is not None and not self._output.lost:
-                await self._refuse(self._parser.refused)
+                await self._reject_malformed(self._parser.refused)
         except ConnectionError:
             pass  # the client went away while it was being answered
         finally:
-            self._phase = Phase.CLOSED
+            self._phase = ConnectionPhase.CLOSED
             if self._ending or self._parser.refused is not None:
                 self._close_soon()
             else:
                 self._transport.close()  # a slow client may not have read the answer's end yet
 
-    async def _next(self) -> Request | None:
+    async def _next_request(self) -> Request | None:
         while True:
             if self._requests:
                 request = self._requests.popleft()
                 if self.held:
-                    self._hold()
+                    self._report_buffer_usage()
                 return request
             if self._output.lost or self._ending or self._parser.refused is not None:
                 return None
             if self._unfed:
-                self._feed(self._unfed)
+                self._feed_parser(self._unfed)
                 self._throttle()
                 continue
             if not self._reading:
                 self._throttle()
-            self._continue()
+            self._send_continue_if_due()
             await self._wakeup.wait()
 
-    async def _refuse(self, response: Response) -> None:
+    async def _reject_malformed(self, response: Response) -> None:
         """Answer a malformed request, then wait a little: a reset would discard the answer."""
         body = response.body
         head = encode.response_head(response, len(body), date=self._host.date, close=True)
@@ -542,22 +550,22 @@ class Connection(asyncio.Protocol):
         except TimeoutError:
             pass
 
-    async def _answer(self, request: Request) -> bool:
+    async def _handle_request(self, request: Request) -> bool:
         """Handle one request and send the response; return whether the connection stays open."""
         request.audit_id = request.headers.get("audit-id") or new_uid(self._host.rng)
-        reply = await self._handling.reply(request)
+        reply = await self._handling.call_handler(request)
         if not isinstance(reply, Response):
             try:
-                if isinstance(reply, Stream):
-                    return await self._stream(request, reply)
-                await self._tunnel(reply)
+                if isinstance(reply, StreamingResponse):
+                    return await self._send_stream(request, reply)
+                await self._run_upgrade(reply)
                 return False
             finally:
                 if reply.ended is not None:
                     reply.ended()
         if len(reply.body) > self._limits.large_bytes and request.method == "GET":
-            reply = await self._when_there_is_room(reply)
-        close = reply.close or request.upgrade or self._closing(request)
+            reply = await self._wait_for_buffer_room(reply)
+        close = reply.close or request.upgrade or self._should_close(request)
         body = reply.body
         extra: encode.Headers = (("Audit-Id", request.audit_id),)
         if len(body) > self._limits.gzip_bytes and encode.wants_gzip(request, reply):
@@ -574,10 +582,10 @@ class Connection(asyncio.Protocol):
         await self._output.send(head, b"" if request.method == "HEAD" else body)
         self._large = False
         if self.held:
-            self._hold()
+            self._report_buffer_usage()
         return not close
 
-    async def _when_there_is_room(self, response: Response) -> Response:
+    async def _wait_for_buffer_room(self, response: Response) -> Response:
         """Wait for buffer memory for a large `response`, and return it.
 
         Return a 429 response instead if too many wait, or the request timeout passes.
@@ -585,31 +593,31 @@ class Connection(asyncio.Protocol):
         host, wake = self._host, self._wakeup.wake
         until = host.now + self._limits.request_s
         if not host.holdings.enqueue(wake, len(response.body)):
-            return _no_room()
+            return _overloaded_response()
         self._large = True
         try:
-            while not host.holdings.is_due(wake, host.now):
+            while not host.holdings.may_send(wake, host.now):
                 if self._output.lost or host.now > until:
-                    return _no_room()
+                    return _overloaded_response()
                 await self._wakeup.wait()
-            self._deadlines.sending()
+            self._deadlines.mark_sending()
             self._output.reserve(len(response.body))
-            self._hold()
+            self._report_buffer_usage()
             return response
         finally:
-            host.holdings.leave(wake)
+            host.holdings.dequeue(wake)
 
-    def _closing(self, request: Request) -> bool:
+    def _should_close(self, request: Request) -> bool:
         return not request.keep_alive or self._host.draining or self._ending
 
-    async def _stream(self, request: Request, stream: Stream) -> bool:
+    async def _send_stream(self, request: Request, stream: StreamingResponse) -> bool:
         """Send a streaming response; return whether the connection stays open.
 
         If the stream fails midway, the connection is aborted.
         """
-        framing = encode.Framing(stream, http_1_0=request.http_1_0)
+        framing = encode.BodyFramer(stream, http_1_0=request.http_1_0)
         chunked = framing.chunked
-        close = self._closing(request) or request.http_1_0 or request.upgrade
+        close = self._should_close(request) or request.http_1_0 or request.upgrade
         head = encode.stream_head(
             stream,
             date=self._host.date,
@@ -619,10 +627,10 @@ class Connection(asyncio.Protocol):
         )
         try:
             async with aclosing(stream.chunks) as pieces:
-                self._phase = Phase.STREAMING
+                self._phase = ConnectionPhase.STREAMING
                 await self._output.write(head)
                 if request.method != "HEAD":
-                    stream.sink = self._output.push if chunked else None
+                    stream.sink = self._output.try_send if chunked else None
                     async for piece in pieces:
                         if piece:
                             await self._output.write(framing.frame(piece))
@@ -643,36 +651,36 @@ class Connection(asyncio.Protocol):
             self._transport.abort()
             return False
         finally:
-            self._phase = Phase.BUSY
+            self._phase = ConnectionPhase.BUSY
         if chunked and request.method != "HEAD":
             await self._output.write(encode.LAST_CHUNK)
         return not close and not self._host.draining
 
-    def _tunnelled(self) -> Upgraded:
+    def _ensure_tunnel(self) -> UpgradedTunnel:
         if self._upgraded is None:
-            self._upgraded = Upgraded(self._transport, self._output)
+            self._upgraded = UpgradedTunnel(self._transport, self._output)
         return self._upgraded
 
-    async def _tunnel(self, upgrade: Upgrade) -> None:
-        self._phase = Phase.STREAMING if upgrade.streams else Phase.TUNNEL
+    async def _run_upgrade(self, upgrade: Upgrade) -> None:
+        self._phase = ConnectionPhase.STREAMING if upgrade.streams else ConnectionPhase.TUNNEL
         try:
-            await upgrade.run(self._tunnelled())
+            await upgrade.run(self._ensure_tunnel())
         except ConnectionError:
             raise
         except Exception:
             log.exception("an upgraded connection failed")
 
 
-def _no_room() -> Response:
+def _overloaded_response() -> Response:
     why = "too many large answers are being sent; try again later, or list in pages with limit"
     return status_response(TooManyRequestsError(why, retry_after_s=1))
 
 
-async def _compress(body: bytes | Pieces) -> bytes:
+async def _compress(body: bytes | PiecewiseBody) -> bytes:
     """Gzip `body` at the fastest level, yielding to the event loop between slices."""
     gzip = zlib.compressobj(1, zlib.DEFLATED, 31)
     out: list[bytes] = []
-    for piece in encode.slices(b"", body):
+    for piece in encode.response_slices(b"", body):
         if out:
             await asyncio.sleep(0)
         out.append(gzip.compress(piece))

@@ -7,7 +7,7 @@ sent in chunks (to HTTP/1.0 clients as it is, ended by the end of the connection
 from collections.abc import Iterator, Sequence
 
 from wherry.api.errors import InternalError
-from wherry.http.message import Pieces, Request, Response, Stream, render_head
+from wherry.http.message import PiecewiseBody, Request, Response, StreamingResponse, render_head
 
 Headers = Sequence[tuple[str, str]]
 
@@ -38,7 +38,7 @@ def response_head(
 
 
 def stream_head(
-    stream: Stream, *, date: str, chunked: bool, close: bool, extra: Headers = ()
+    stream: StreamingResponse, *, date: str, chunked: bool, close: bool, extra: Headers = ()
 ) -> bytes:
     """Render the status line and headers of a streaming response, chunked or with a length."""
     headers = [*stream.headers, *extra, ("Date", date)]
@@ -48,17 +48,17 @@ def stream_head(
     return render_head(stream.status, stream.content_type, headers)
 
 
-def chunk(piece: bytes) -> bytes:
+def encode_chunk(piece: bytes) -> bytes:
     """Frame `piece` as one HTTP chunk; it must not be empty, as that would end the body."""
     return b"%x\r\n%b\r\n" % (len(piece), piece)
 
 
-class Framing:
+class BodyFramer:
     """Frames the body of a streaming HTTP response: chunked, or checked against its length."""
 
     __slots__ = ("_left", "chunked")
 
-    def __init__(self, stream: Stream, *, http_1_0: bool) -> None:
+    def __init__(self, stream: StreamingResponse, *, http_1_0: bool) -> None:
         self._left = stream.length
         self.chunked = not http_1_0 and stream.length is None
 
@@ -72,7 +72,7 @@ class Framing:
             self._left -= len(piece)
             if self._left < 0:
                 raise InternalError("the body is longer than its Content-Length")
-        return chunk(piece) if self.chunked else piece
+        return encode_chunk(piece) if self.chunked else piece
 
     def check_complete(self) -> None:
         """Check that a stream with a Content-Length has sent all its bytes.
@@ -84,12 +84,12 @@ class Framing:
             raise InternalError(f"the body lacks {self._left} bytes")
 
 
-def slices(head: bytes, body: bytes | Pieces) -> Iterator[bytes | memoryview]:
+def response_slices(head: bytes, body: bytes | PiecewiseBody) -> Iterator[bytes | memoryview]:
     """Yield a response's head and body in slices of about 128 KiB.
 
     Given a large body whole, TLS would copy all of it twice and keep a large buffer.
     """
-    if isinstance(body, Pieces):
+    if isinstance(body, PiecewiseBody):
         yield from body.slices(_SLICE_BYTES, head)
         return
     yield head + body[:_SLICE_BYTES]

@@ -49,7 +49,7 @@ class Limits:
     connections: int = 10_000
     held_bytes: int = 256 * 1024 * 1024
     """The memory limit for all connections' incomplete or waiting requests and unread answers;
-    see `bounds.Holdings`."""
+    see `bounds.BufferBudget`."""
     large_bytes: int = 1024 * 1024
     """A larger answer to a GET waits until there is room for it in `held_bytes`."""
     handshake_s: float = 10.0
@@ -72,7 +72,7 @@ class Limits:
     """Larger bodies are compressed for clients that accept it; kube-apiserver's threshold."""
 
 
-class Pieces:
+class PiecewiseBody:
     """A large body in pieces, joined only as they are sent; a client that stalls holds only them.
 
     Joining a list of 1,000 pods first would write 3 MB to memory and read them back (ADR 14).
@@ -90,9 +90,9 @@ class Pieces:
     def __bytes__(self) -> bytes:
         return b"".join(self._pieces)
 
-    def followed_by(self, piece: bytes) -> "Pieces":
+    def with_piece(self, piece: bytes) -> "PiecewiseBody":
         """Return a new body that has `piece` appended."""
-        return Pieces([*self._pieces, piece])
+        return PiecewiseBody([*self._pieces, piece])
 
     def slices(self, about_bytes: int, head: bytes) -> Iterator[bytes | memoryview]:
         """Yield `head` and the body, joined into slices of roughly `about_bytes` each.
@@ -111,7 +111,7 @@ class Pieces:
 
 
 @dataclass(slots=True)
-class Peer:
+class RemoteClient:
     """The client of an HTTP connection: its address, certificate and per-connection cache."""
 
     address: str = ""
@@ -135,7 +135,7 @@ class Request:
     header_lines: Sequence[tuple[str, str]]
     """Each line by itself, names in lower case."""
     body: bytes
-    peer: Peer
+    peer: RemoteClient
     keep_alive: bool = True
     http_1_0: bool = False
     upgrade: bool = False
@@ -149,14 +149,14 @@ class Response:
     """An HTTP response whose whole body is known in advance."""
 
     status: int = 200
-    body: bytes | Pieces = b""
+    body: bytes | PiecewiseBody = b""
     content_type: str = JSON
     headers: Sequence[tuple[str, str]] = ()
     close: bool = False
 
 
 @dataclass(slots=True)
-class Stream:
+class StreamingResponse:
     """A streaming HTTP response, such as a watch: each piece of `chunks` is sent as it comes.
 
     The iterator is closed when the client goes away. When the server drains, it is cancelled
@@ -201,12 +201,12 @@ class Upgrade:
 
     run: Callable[[Tunnel], Awaitable[None]]
     streams: bool = False
-    """The tunnel is cancelled like a `Stream`: when the client goes away, or the server drains."""
+    """The tunnel is cancelled like a `StreamingResponse`: when the client goes away, or the server drains."""
     ended: Callable[[], None] | None = None
     """Called when the response is over, for whatever reason."""
 
 
-Reply = Response | Stream | Upgrade
+Reply = Response | StreamingResponse | Upgrade
 
 
 Handler = Callable[[Request], Awaitable[Reply]]
@@ -220,7 +220,7 @@ def status_response(error: StatusError, *, close: bool = False) -> Response:
     return Response(error.code, orjson.dumps(error.to_status()), headers=headers, close=close)
 
 
-def refusal(code: int, reason: str, message: str) -> Response:
+def refusal_response(code: int, reason: str, message: str) -> Response:
     """Return a Status response that refuses a request at HTTP level and closes the connection."""
     status = {
         "kind": "Status",
@@ -238,7 +238,7 @@ DEFAULT_LIMITS = Limits()
 
 
 @lru_cache(maxsize=256)
-def _beginning(status: int, content_type: str) -> str:
+def _status_and_type_lines(status: int, content_type: str) -> str:
     """Return status line and content type, which are cached because there are few."""
     phrase = HTTPStatus(status).phrase if status in _STATUSES else ""
     line = f"HTTP/1.1 {status} {phrase}\r\n"
@@ -247,7 +247,7 @@ def _beginning(status: int, content_type: str) -> str:
 
 def render_head(status: int, content_type: str, headers: Sequence[tuple[str, str]]) -> bytes:
     """Render status line and headers; a line break inside a value becomes a space."""
-    lines = [_beginning(status, content_type)]
+    lines = [_status_and_type_lines(status, content_type)]
     for name, value in headers:
         safe = value if value.isprintable() else value.translate(_UNSAFE)
         lines.append(f"{name}: {safe}\r\n")
@@ -255,7 +255,7 @@ def render_head(status: int, content_type: str, headers: Sequence[tuple[str, str
     return "".join(lines).encode()
 
 
-class Query:
+class QueryParameters:
     """The parameters of a request's URL, in order, with apimachinery's conversions."""
 
     __slots__ = ("_pairs",)

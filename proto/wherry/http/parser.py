@@ -17,7 +17,7 @@ from http import HTTPStatus
 
 import httptools
 
-from wherry.http.message import Limits, Peer, Request, Response, refusal
+from wherry.http.message import Limits, RemoteClient, Request, Response, refusal_response
 
 _SLICE = 16 * 1024
 _CHUNK_BYTES = 16
@@ -33,7 +33,7 @@ class _RefusedError(Exception):
     """Stops llhttp from inside a callback; `RequestParser.refused` says why."""
 
 
-def _nobody(*_: object) -> None:
+def _noop_callback(*_: object) -> None:
     """Stand in for callbacks once a connection is lost."""
 
 
@@ -48,7 +48,7 @@ class RequestParser:
     def __init__(
         self,
         limits: Limits,
-        peer: Peer,
+        peer: RemoteClient,
         on_request: Callable[[Request], None],
         on_expect: Callable[[], None],
     ) -> None:
@@ -77,7 +77,7 @@ class RequestParser:
         self._chunks = 0
 
     @property
-    def held(self) -> int:
+    def buffered_bytes(self) -> int:
         """The number of bytes buffered for the request that is still incomplete."""
         return self._partial_bytes + (self._body_bytes if self.in_body else 0)
 
@@ -89,7 +89,7 @@ class RequestParser:
         """
         self._reset()
         del self._parser
-        self._on_request = self._on_expect = _nobody
+        self._on_request = self._on_expect = _noop_callback
 
     def feed(self, data: bytes, more: Callable[[], bool]) -> bytes:
         """Parse `data`; if `more()` returns False, stop early and return the unparsed rest."""
@@ -110,10 +110,10 @@ class RequestParser:
                 code = 505 if str(error) == _BAD_VERSION else 400
                 self._refuse(code, "BadRequest", f"malformed HTTP request: {error}")
             at += len(piece)
-            self._count_partial(len(piece))
+            self._count_partial_header(len(piece))
         return b""
 
-    def _count_partial(self, size: int) -> None:
+    def _count_partial_header(self, size: int) -> None:
         self._partial_bytes = self._partial_bytes + size if self.in_headers else 0
         if self._partial_bytes - len(self._target) > self._limits.header_bytes + _SLICE:
             self._refuse_headers()
@@ -125,9 +125,9 @@ class RequestParser:
 
     def _refuse(self, code: int, reason: str, message: str) -> None:
         if self.refused is None:
-            self.refused = refusal(code, reason, message)
+            self.refused = refusal_response(code, reason, message)
 
-    def _stop(self, code: int, reason: str, message: str) -> None:
+    def _abort_parsing(self, code: int, reason: str, message: str) -> None:
         self._refuse(code, reason, message)
         raise _RefusedError
 
@@ -146,7 +146,7 @@ class RequestParser:
         """Append a fragment of the request target; refuse with 414 if it gets too long."""
         self._target += url
         if len(self._target) > self._limits.target_bytes:
-            self._stop(414, "BadRequest", "the request's URL is too long")
+            self._abort_parsing(414, "BadRequest", "the request's URL is too long")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Store a header, refusing oversized or illegally repeated ones; drop trailers."""
@@ -154,7 +154,7 @@ class RequestParser:
         if not self.in_headers:
             self._trailer_bytes += size
             if self._trailer_bytes > self._limits.header_bytes:
-                self._stop(431, "BadRequest", "the request's trailers are too large")
+                self._abort_parsing(431, "BadRequest", "the request's trailers are too large")
             return
         self._header_bytes += size
         if self._header_bytes > self._limits.header_bytes:
@@ -163,7 +163,7 @@ class RequestParser:
         key, text = name.decode("latin-1").lower(), value.decode("latin-1")
         if key in self._headers:
             if key in ("host", "content-length", "transfer-encoding", "authorization"):
-                self._stop(400, "BadRequest", f"header {key} is given twice")
+                self._abort_parsing(400, "BadRequest", f"header {key} is given twice")
             text_joined = f"{self._headers[key]}, {text}"
         else:
             text_joined = text
@@ -181,42 +181,42 @@ class RequestParser:
         self.in_body = bool(length and length != "0") or "transfer-encoding" in headers
         if self.in_body and self._parser.should_upgrade():
             # httptools would take the body for the tunnel's first bytes.
-            self._stop(400, "BadRequest", "a request to upgrade has a body")
+            self._abort_parsing(400, "BadRequest", "a request to upgrade has a body")
         if self.in_body and "expect" in headers and self._parser.get_http_version() != "1.0":
             self._on_expect()
 
     def _check_head(self) -> None:
         version = self._parser.get_http_version()
         if version not in ("1.1", "1.0"):
-            self._stop(505, "BadRequest", f"HTTP version {version} is not served")
+            self._abort_parsing(505, "BadRequest", f"HTTP version {version} is not served")
         if self._parser.get_method().decode("latin-1") not in METHODS:
-            self._stop(405, "MethodNotAllowed", _METHOD_REFUSED)
+            self._abort_parsing(405, "MethodNotAllowed", _METHOD_REFUSED)
         self._check_target()
         if version == "1.1" and "host" not in self._headers:
-            self._stop(400, "BadRequest", "missing required Host header")
+            self._abort_parsing(400, "BadRequest", "missing required Host header")
         if "transfer-encoding" in self._headers and (
             version == "1.0" or self._headers["transfer-encoding"].lower() != "chunked"
         ):
-            self._stop(400, "BadRequest", "unsupported transfer encoding")
+            self._abort_parsing(400, "BadRequest", "unsupported transfer encoding")
         if "transfer-encoding" in self._headers and "content-length" in self._headers:
-            self._stop(400, "BadRequest", "both Content-Length and Transfer-Encoding")
+            self._abort_parsing(400, "BadRequest", "both Content-Length and Transfer-Encoding")
         expect = self._headers.get("expect")
         if expect is not None and expect.lower() != "100-continue":
             phrase = HTTPStatus.EXPECTATION_FAILED.phrase
-            self._stop(417, "BadRequest", f"{phrase}: {expect}")
+            self._abort_parsing(417, "BadRequest", f"{phrase}: {expect}")
 
     def _check_target(self) -> None:
         if not self._target.startswith(b"/"):
             absolute = _ABSOLUTE.fullmatch(self._target)
             if absolute is None:
-                self._stop(400, "BadRequest", "the request target must be a path")
+                self._abort_parsing(400, "BadRequest", "the request target must be a path")
             else:  # RFC 9112, 3.2.2: who sends it takes us for a proxy, and is answered
                 self._target = b"/" + (absolute[1] or b"").removeprefix(b"/")
         if b"%" in self._target and _BAD_ESCAPE.search(self._target.partition(b"?")[0]):
-            self._stop(400, "BadRequest", "invalid escape in the request's URL")
+            self._abort_parsing(400, "BadRequest", "invalid escape in the request's URL")
         host = self._headers.get("host")
         if host and _HOST.fullmatch(host) is None:
-            self._stop(400, "BadRequest", "malformed Host header")
+            self._abort_parsing(400, "BadRequest", "malformed Host header")
 
     def on_chunk_header(self) -> None:
         """Count a chunk of the request body, for the limit on framing overhead."""
@@ -231,7 +231,7 @@ class RequestParser:
 
     def _refuse_body(self) -> None:
         limit = self._limits.body_bytes
-        self._stop(
+        self._abort_parsing(
             413, "RequestEntityTooLarge", f"Request entity too large: limit is {limit} bytes"
         )
 

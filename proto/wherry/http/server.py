@@ -14,10 +14,10 @@ from typing import Any
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
-from wherry.http.bounds import Flight, Holdings
-from wherry.http.connection import Connection
+from wherry.http.bounds import BufferBudget, InFlightLimiter
+from wherry.http.connection import ServerConnection
 from wherry.http.message import DEFAULT_LIMITS, Handler, Limits, Request
-from wherry.system.memory import Turnover
+from wherry.system.memory import HeapTrimmer
 
 log = logging.getLogger(__name__)
 
@@ -73,8 +73,8 @@ class HttpServer:
         """
         self.handler = handler
         self.limits = limits
-        self.flight = Flight(limits, is_long_running)
-        self.holdings = Holdings(limits.held_bytes)
+        self.flight = InFlightLimiter(limits, is_long_running)
+        self.holdings = BufferBudget(limits.held_bytes)
         self.draining = False
         self.now = clock.monotonic()
         self.date = formatdate(clock.now(), usegmt=True)
@@ -86,17 +86,19 @@ class HttpServer:
         self._clock = clock
         self._tls = tls
         self._reuse_port = reuse_port
-        self._turnover = Turnover()
+        self._turnover = HeapTrimmer()
         self._told_of = 0  # bytes of holdings that were cut
         self._cut = self._refused = 0  # for want of room, since it was last logged
-        self._connections: dict[Connection, None] = {}  # in the order in which they were opened
+        self._connections: dict[
+            ServerConnection, None
+        ] = {}  # in the order in which they were opened
         self._empty = asyncio.Event()
         self._empty.set()
 
     async def run(self) -> None:
         """Serve until cancelled; a server that has drained can be run again."""
         self.draining = False
-        self._tick()
+        self._update_cached_time()
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             servers = [await self._listen(self._host)]
@@ -107,7 +109,7 @@ class HttpServer:
                         await self._listen(address, floating=True)
                     )  # each is closed if the next fails
                 self.listening.set()
-                await self._sweep()
+                await self._run_periodic_checks()
             finally:
                 self.listening.clear()
                 for server in servers:
@@ -122,7 +124,9 @@ class HttpServer:
         }
         try:
             if floating:
-                where = {"sock": _bind_freely(host, self.port, reuse_port=self._reuse_port)}
+                where = {
+                    "sock": _bind_nonlocal_address(host, self.port, reuse_port=self._reuse_port)
+                }
             server = await asyncio.get_running_loop().create_server(
                 self._accept,
                 **where,
@@ -139,14 +143,14 @@ class HttpServer:
                 listener.setsockopt(level, option, value)
         return server
 
-    async def _sweep(self) -> None:
+    async def _run_periodic_checks(self) -> None:
         while True:
             await asyncio.sleep(_SWEEP_S)
-            self._tick()
-            self._check()
-            self._turnover.sweep()
+            self._update_cached_time()
+            self._check_deadlines()
+            self._turnover.trim_if_due()
             if self.holdings.cut_bytes > self._told_of:
-                self._turnover.let_go(self.holdings.cut_bytes - self._told_of)
+                self._turnover.count_freed(self.holdings.cut_bytes - self._told_of)
                 self._told_of = self.holdings.cut_bytes
                 log.warning(
                     "slow clients hold %d MB, the limit is %d MB; closed %d of them so far",
@@ -160,27 +164,27 @@ class HttpServer:
                 )
                 self._cut = self._refused = 0
 
-    def _check(self) -> None:
+    def _check_deadlines(self) -> None:
         """Check the deadlines of all connections.
 
         This is a method of its own so that the loop variable does not keep a closed connection
         alive.
         """
         for connection in tuple(self._connections):
-            connection.check(self.now)
+            connection.check_deadlines(self.now)
 
-    def _accept(self) -> Connection:
-        self._turnover.let_go(_CONNECTION_BYTES)
-        return Connection(self)
+    def _accept(self) -> ServerConnection:
+        self._turnover.count_freed(_CONNECTION_BYTES)
+        return ServerConnection(self)
 
-    def _tick(self) -> None:
+    def _update_cached_time(self) -> None:
         self.now = self._clock.monotonic()
         self.date = formatdate(self._clock.now(), usegmt=True)
 
     async def _drain(self) -> None:
         self.draining = True
         for connection in tuple(self._connections):
-            connection.end()
+            connection.begin_drain()
         try:
             async with asyncio.timeout(self.limits.drain_s):
                 await self._empty.wait()
@@ -191,9 +195,9 @@ class HttpServer:
 
     # Host, to its connections
 
-    def opened(self, connection: Connection) -> asyncio.Task[None]:
+    def opened(self, connection: ServerConnection) -> asyncio.Task[None]:
         """Start the connection's task; if there are too many, make room or refuse it."""
-        if len(self._connections) >= self.limits.connections and not self._make_room():
+        if len(self._connections) >= self.limits.connections and not self._close_idle_connections():
             self._refused += 1
             connection.refuse(
                 TooManyRequestsError(
@@ -204,14 +208,14 @@ class HttpServer:
         self._empty.clear()
         return self._tasks.create_task(connection.serve())
 
-    def closed(self, connection: Connection) -> None:
+    def closed(self, connection: ServerConnection) -> None:
         """Remove a connection that has ended, and count its memory as freed."""
-        self._turnover.let_go(_CONNECTION_BYTES + connection.held)
+        self._turnover.count_freed(_CONNECTION_BYTES + connection.held)
         self._connections.pop(connection, None)
         if not self._connections:
             self._empty.set()
 
-    def _make_room(self) -> bool:
+    def _close_idle_connections(self) -> bool:
         """Close the connections that have been idle for longest; return whether there were any.
 
         A thousand may have been opened in one tick of the clock. Of these, the oldest are closed,
@@ -229,7 +233,7 @@ class HttpServer:
         return bool(longest)
 
 
-def _bind_freely(host: str, port: int, *, reuse_port: bool) -> socket.socket:
+def _bind_nonlocal_address(host: str, port: int, *, reuse_port: bool) -> socket.socket:
     """Return a socket that is bound to an IPv4 address which the machine may get only later."""
     bound = socket.socket()
     try:

@@ -64,7 +64,7 @@ class Codec:
         self._inflate = zlib.decompressobj(zdict=_DICTIONARY)
         self._deflate = zlib.compressobj(zdict=_DICTIONARY)
 
-    def frames(self, data: bytes) -> Iterator[Frame]:
+    def parse_frames(self, data: bytes) -> Iterator[Frame]:
         """Yield the frames that `data` completes."""
         unread = self._unread
         unread += data
@@ -73,15 +73,15 @@ class Codec:
             del unread[:end]
             yield frame
 
-    def open(self, stream: int, headers: Mapping[str, str]) -> Frame:
+    def open_stream_frame(self, stream: int, headers: Mapping[str, str]) -> Frame:
         """Return the frame by which a client opens a stream."""
         return Frame(SYN_STREAM, stream.to_bytes(4) + bytes(6) + self._compress(headers))
 
-    def accept(self, stream: int) -> Frame:
+    def accept_stream_frame(self, stream: int) -> Frame:
         """Return the frame by which a server accepts a stream."""
         return Frame(SYN_REPLY, stream.to_bytes(4) + self._compress({}))
 
-    def headers(self, opening: Frame) -> dict[str, str]:
+    def decode_headers(self, opening: Frame) -> dict[str, str]:
         """Return the headers of a `SYN_STREAM`.
 
         Raises:

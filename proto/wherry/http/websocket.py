@@ -6,13 +6,13 @@ from wherry.api.errors import BadRequestError
 from wherry.http.message import Request, render_head
 
 
-def offered(request: Request) -> list[str]:
+def offered_subprotocols(request: Request) -> list[str]:
     """Return the subprotocols that a request offers, in its order."""
     listed = request.headers.get("sec-websocket-protocol", "").split(",")
     return [each.strip() for each in listed if each.strip()]
 
 
-def accept(request: Request, protocol: str) -> bytes:
+def handshake_response(request: Request, protocol: str) -> bytes:
     """Return the 101 response that begins a WebSocket; `protocol` is "" for no subprotocol.
 
     Raises:

@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from wherry.pki.certificates import hosts, identity
+from wherry.pki.certificates import certificate_hosts, identity
 from wherry.pki.subject import Subject
 
 _ENTRY: Final = re.compile(
@@ -15,7 +15,7 @@ _ENTRY: Final = re.compile(
 )
 
 
-def entries(pem: bytes) -> list[bytes]:
+def split_pem_bundle(pem: bytes) -> list[bytes]:
     """Return the certificates and private keys in a file, each ending in a line feed."""
     return [found[0] + b"\n" for found in _ENTRY.finditer(pem)]
 
@@ -42,7 +42,7 @@ def subject_of(certificate: bytes) -> Subject:
         uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
     return Subject(
         *identity(certificate),
-        hosts(certificate),
+        certificate_hosts(certificate),
         server=ExtendedKeyUsageOID.SERVER_AUTH in uses,
         client=ExtendedKeyUsageOID.CLIENT_AUTH in uses,
     )

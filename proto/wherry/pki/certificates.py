@@ -33,14 +33,14 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519Public
 
 
 @dataclass(frozen=True, slots=True)
-class Extras:
+class ExtraSubjectNames:
     """What a request names besides user, groups and hosts, such as an OU or a URI."""
 
     attributes: tuple[tuple[x509.ObjectIdentifier, str], ...] = ()
     names: tuple[x509.GeneralName, ...] = ()
 
 
-NO_EXTRAS: Final = Extras()
+NO_EXTRAS: Final = ExtraSubjectNames()
 
 
 @contextmanager
@@ -63,12 +63,12 @@ def create_ca(common_name: str, *, now_s: float, key_pem: bytes | None = None) -
     begin_s = now_s - CA_BACKDATE_DAYS * 86_400
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     builder = (
-        _builder(name, name, key.public_key(), begin_s, CA_BACKDATE_DAYS + CA_DAYS)
+        _certificate_builder(name, name, key.public_key(), begin_s, CA_BACKDATE_DAYS + CA_DAYS)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(sign=True), critical=True)
+        .add_extension(_key_usage(sign=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
-    return KeyPair(_pem(builder.sign(key, hashes.SHA256())), _key_pem(key))
+    return KeyPair(_certificate_pem(builder.sign(key, hashes.SHA256())), _key_pem(key))
 
 
 def issue(ca: KeyPair, subject: Subject, *, now_s: float, days: float = LEAF_DAYS) -> KeyPair:
@@ -84,7 +84,7 @@ def sign(
     *,
     now_s: float,
     days: float = LEAF_DAYS,
-    extras: Extras = NO_EXTRAS,
+    extras: ExtraSubjectNames = NO_EXTRAS,
 ) -> bytes:
     """Sign a public key for `subject`; returns the certificate, PEM."""
     ca_certificate = x509.load_pem_x509_certificate(ca.certificate)
@@ -98,9 +98,9 @@ def sign(
         uses.append(ExtendedKeyUsageOID.CLIENT_AUTH)
     name = distinguished_name(subject, extras)
     builder = (
-        _builder(ca_certificate.subject, name, public_key, now_s, days)
+        _certificate_builder(ca_certificate.subject, name, public_key, now_s, days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(sign=False), critical=True)
+        .add_extension(_key_usage(sign=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False
@@ -109,7 +109,7 @@ def sign(
     if subject.hosts or extras.names:
         names = x509.SubjectAlternativeName([*alternative_names(subject.hosts), *extras.names])
         builder = builder.add_extension(names, critical=False)
-    return _pem(builder.sign(ca_key, hashes.SHA256()))
+    return _certificate_pem(builder.sign(ca_key, hashes.SHA256()))
 
 
 def create_key() -> bytes:
@@ -162,19 +162,19 @@ def _load(certificate: bytes) -> x509.Certificate:
     return load(certificate)
 
 
-def names(
+def is_valid_for_subject(
     certificate: bytes, subject: Subject, *, now_s: float, left_days: float = RENEW_DAYS
 ) -> bool:
     """Tell whether a PEM certificate is for `subject` and valid for another `left_days`."""
     until = datetime.fromtimestamp(now_s, UTC) + timedelta(days=left_days)
     return (
         identity(certificate) == (subject.user, subject.groups)
-        and set(hosts(certificate)) == set(subject.hosts)
+        and set(certificate_hosts(certificate)) == set(subject.hosts)
         and _load(certificate).not_valid_after_utc > until
     )
 
 
-def hosts(certificate: bytes) -> tuple[str, ...]:
+def certificate_hosts(certificate: bytes) -> tuple[str, ...]:
     """Return the DNS names and addresses (subjectAltName) of a PEM or DER certificate."""
     try:
         found = _load(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -183,7 +183,7 @@ def hosts(certificate: bytes) -> tuple[str, ...]:
     return tuple(str(name.value) for name in found.value)
 
 
-def _builder(
+def _certificate_builder(
     issuer: x509.Name,
     name: x509.Name,
     public_key: PublicKey,
@@ -202,7 +202,7 @@ def _builder(
     )
 
 
-def distinguished_name(subject: Subject, extras: Extras = NO_EXTRAS) -> x509.Name:
+def distinguished_name(subject: Subject, extras: ExtraSubjectNames = NO_EXTRAS) -> x509.Name:
     """Return the X.509 name of `subject`: its groups as O, and its user as CN."""
     if not subject.user:
         raise ValueError("the common name is empty")
@@ -223,7 +223,7 @@ def alternative_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
     return names
 
 
-def _usage(*, sign: bool) -> x509.KeyUsage:
+def _key_usage(*, sign: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
@@ -237,7 +237,7 @@ def _usage(*, sign: bool) -> x509.KeyUsage:
     )
 
 
-def _pem(certificate: x509.Certificate) -> bytes:
+def _certificate_pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 

@@ -31,7 +31,7 @@ class Element(NamedTuple):
     encoded: bytes
 
 
-class Reader:
+class DerReader:
     """A position in a series of elements. It is true while bytes are left."""
 
     def __init__(self, data: bytes) -> None:
@@ -45,7 +45,7 @@ class Reader:
         while self:
             yield self.read()
 
-    def has(self, tag: int) -> bool:
+    def next_has_tag(self, tag: int) -> bool:
         """Tell whether the next element has this tag."""
         return self._at < len(self._data) and self._data[self._at] == tag
 
@@ -68,13 +68,13 @@ class Reader:
 
     def read_optional(self, tag: int) -> bytes:
         """Read the next element's content if it has `tag`; else return no bytes."""
-        return self.read().content if self.has(tag) else b""
+        return self.read().content if self.next_has_tag(tag) else b""
 
-    def enter(self, tag: int = SEQUENCE) -> "Reader":
+    def enter(self, tag: int = SEQUENCE) -> "DerReader":
         """Read the next element, and return a reader of its content."""
-        return Reader(self.read(tag).content)
+        return DerReader(self.read(tag).content)
 
-    def enter_each(self, tag: int = SEQUENCE) -> Iterator["Reader"]:
+    def enter_each(self, tag: int = SEQUENCE) -> Iterator["DerReader"]:
         """Enter each of the remaining elements."""
         while self:
             yield self.enter(tag)
@@ -86,7 +86,7 @@ class Reader:
 
     def read_flag(self) -> bool:
         """Read a BOOLEAN that is false if absent."""
-        content = self.read().content if self.has(BOOLEAN) else b"\x00"
+        content = self.read().content if self.next_has_tag(BOOLEAN) else b"\x00"
         if content not in (b"\x00", b"\xff"):
             raise ValueError("malformed ASN.1 boolean")
         return content == b"\xff"

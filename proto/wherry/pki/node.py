@@ -47,16 +47,19 @@ _MAX_NAME = 64 - len(NODE_PREFIX)
 def node_subject(name: str, address: str) -> Subject:
     """Return the subject of the agent's certificate, as Kubernetes' Node authorizer expects it."""
     return Subject(
-        f"{NODE_PREFIX}{name}", (NODES,), hosts=unique((name, address, *LOCAL_NAMES)), server=True
+        f"{NODE_PREFIX}{name}",
+        (NODES,),
+        hosts=unique_hosts((name, address, *LOCAL_NAMES)),
+        server=True,
     )
 
 
-def node_pairs(name: str, address: str) -> dict[str, Subject]:
+def node_certificate_subjects(name: str, address: str) -> dict[str, Subject]:
     """Return the subjects of all certificates that a node needs, by file name, the agent's first."""
     return {f"agent-{name}": node_subject(name, address), **HELPERS}
 
 
-def why_no_node_name(name: str) -> str:
+def why_invalid_node_name(name: str) -> str:
     """Return why a node may not have this name, "" if it may."""
     if not _NAME.fullmatch(name):
         return (
@@ -79,6 +82,6 @@ def usages(subject: Subject) -> list[str]:
     return wanted
 
 
-def unique(hosts: Iterable[str]) -> tuple[str, ...]:
+def unique_hosts(hosts: Iterable[str]) -> tuple[str, ...]:
     """Return the hosts in their order, without repetitions and empty ones."""
     return tuple(dict.fromkeys(h for h in hosts if h))

@@ -39,14 +39,21 @@ def openssl_accepts(context: ssl.SSLContext, chain: Sequence[bytes], host: str) 
 
 def _server_flight(suite: bytes, chain: Sequence[bytes]) -> bytes:
     random, no_session, no_compression = bytes(32), b"\0", b"\0"
-    hello = _TLS_1_2 + random + no_session + suite + no_compression + _vector(2, _EXTENSIONS)
-    certificates = _vector(3, b"".join(_vector(3, each) for each in chain))
-    messages = _SERVER_HELLO + _vector(3, hello) + _CERTIFICATE + _vector(3, certificates)
+    hello = (
+        _TLS_1_2 + random + no_session + suite + no_compression + _length_prefixed(2, _EXTENSIONS)
+    )
+    certificates = _length_prefixed(3, b"".join(_length_prefixed(3, each) for each in chain))
+    messages = (
+        _SERVER_HELLO
+        + _length_prefixed(3, hello)
+        + _CERTIFICATE
+        + _length_prefixed(3, certificates)
+    )
     return b"".join(
-        _HANDSHAKE_RECORD + _TLS_1_2 + _vector(2, messages[at : at + _RECORD_BYTES])
+        _HANDSHAKE_RECORD + _TLS_1_2 + _length_prefixed(2, messages[at : at + _RECORD_BYTES])
         for at in range(0, len(messages), _RECORD_BYTES)
     )
 
 
-def _vector(length_bytes: int, content: bytes) -> bytes:
+def _length_prefixed(length_bytes: int, content: bytes) -> bytes:
     return len(content).to_bytes(length_bytes) + content

@@ -22,7 +22,7 @@ _KEY_LABELS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class PemBlock:
     """A PEM block: its label, such as CERTIFICATE, and its decoded content."""
 
     label: str
@@ -30,7 +30,7 @@ class Block:
     content: bytes
 
 
-def blocks(data: bytes) -> Iterator[Block]:
+def parse_pem_blocks(data: bytes) -> Iterator[PemBlock]:
     """Yield the PEM blocks in `data`, skipping other text and blocks with invalid base64."""
     label: bytes | None = None
     lines: list[bytes] = []
@@ -44,7 +44,7 @@ def blocks(data: bytes) -> Iterator[Block]:
             with suppress(binascii.Error):
                 content = base64.b64decode(text, validate=True)
                 if len(text) == (len(content) + 2) // 3 * 4:  # Python 3.11 allows more padding
-                    yield Block(label.decode(errors="replace"), len(body) < len(lines), content)
+                    yield PemBlock(label.decode(errors="replace"), len(body) < len(lines), content)
             label = None
         elif label is not None:
             lines.append(line)
@@ -62,7 +62,7 @@ def normalize_chain(data: bytes) -> bytes:
 
     Input with a certificate that Go would skip stays as it is, for the caller's library to judge.
     """
-    found = [each.content for each in blocks(data) if each.label == CERTIFICATE]
+    found = [each.content for each in parse_pem_blocks(data) if each.label == CERTIFICATE]
     if not found or len(found) != data.count(b"-----BEGIN CERTIFICATE-----"):
         return data
     return b"".join(encode(CERTIFICATE, each) for each in found)
@@ -74,10 +74,10 @@ def normalize_key(data: bytes) -> bytes:
     Go tries every format whatever the label says, while OpenSSL and `cryptography` believe it.
     Input without a readable key stays as it is, for the caller's library to judge.
     """
-    for block in blocks(data):
+    for block in parse_pem_blocks(data):
         if f" {block.label}".endswith(" PRIVATE KEY"):
             try:
-                fields = der.Reader(block.content).enter()
+                fields = der.DerReader(block.content).enter()
                 fields.read_integer()
                 return encode(_KEY_LABELS[fields.read().tag], block.content)
             except (KeyError, ValueError):

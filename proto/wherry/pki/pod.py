@@ -55,7 +55,7 @@ def requested_key(spec: Mapping[str, Any]) -> PublicKey:
         raise ValueError("must be a valid PKCS#10 CSR") from error
     if not signed:
         raise ValueError("invalid signature")
-    return _supported(key)
+    return _require_supported_key(key)
 
 
 def _proven_key(spec: Mapping[str, Any]) -> PublicKey:
@@ -67,7 +67,7 @@ def _proven_key(spec: Mapping[str, Any]) -> PublicKey:
         found = serialization.load_der_public_key(base64.b64decode(spec["pkixPublicKey"]))
     except _UNREADABLE as error:
         raise ValueError("must be a valid PKIX-serialized public key") from error
-    key, digest = _supported(found), hashes.SHA256()
+    key, digest = _require_supported_key(found), hashes.SHA256()
     proof, uid = base64.b64decode(spec["proofOfPossession"]), spec.get("podUID", "").encode()
     try:
         if isinstance(key, rsa.RSAPublicKey):
@@ -81,7 +81,7 @@ def _proven_key(spec: Mapping[str, Any]) -> PublicKey:
     return key
 
 
-def _supported(key: object) -> PublicKey:
+def _require_supported_key(key: object) -> PublicKey:
     if isinstance(key, rsa.RSAPublicKey) and key.key_size not in (3072, 4096):
         raise ValueError("RSA keys must have modulus size 3072 or 4096")
     curves = ec.SECP256R1 | ec.SECP384R1 | ec.SECP521R1

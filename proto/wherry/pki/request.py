@@ -17,13 +17,13 @@ from cryptography.x509.oid import NameOID, SignatureAlgorithmOID
 
 from wherry.pki.certificates import (
     NO_EXTRAS,
-    Extras,
+    ExtraSubjectNames,
     PublicKey,
     allow_long_names,
     alternative_names,
     distinguished_name,
 )
-from wherry.pki.pem import blocks, encode
+from wherry.pki.pem import encode, parse_pem_blocks
 from wherry.pki.subject import Subject
 
 _BLOCK = b"-----BEGIN CERTIFICATE REQUEST-----"
@@ -41,7 +41,7 @@ _KEPT_NAMES = (x509.RFC822Name, x509.UniformResourceIdentifier)
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class CertificateRequest:
     """The content of a verified PKCS #10 request; `other` has the SANs that are no DNS or IP."""
 
     user: str
@@ -50,7 +50,7 @@ class Request:
     ips: tuple[str, ...]
     other: tuple[str, ...]
     public_key: PublicKey
-    extras: Extras = NO_EXTRAS
+    extras: ExtraSubjectNames = NO_EXTRAS
 
 
 def create_request(key: bytes, subject: Subject) -> bytes:
@@ -59,7 +59,7 @@ def create_request(key: bytes, subject: Subject) -> bytes:
     Raises:
         ValueError: the key cannot be read.
     """
-    private = _private(key)
+    private = _load_ec_private_key(key)
     builder = x509.CertificateSigningRequestBuilder().subject_name(distinguished_name(subject))
     if subject.hosts:
         names = x509.SubjectAlternativeName(alternative_names(subject.hosts))
@@ -67,14 +67,14 @@ def create_request(key: bytes, subject: Subject) -> bytes:
     return builder.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-def parse_request(pem: bytes) -> Request:
+def parse_request(pem: bytes) -> CertificateRequest:
     """Parse a PEM certificate signing request, and verify its signature.
 
     Raises:
         ValueError: the request is unreadable, or not signed by its own key. The messages follow
             those of Kubernetes.
     """
-    if first := next(blocks(pem), None):  # `openssl req -text` writes text before it
+    if first := next(parse_pem_blocks(pem), None):  # `openssl req -text` writes text before it
         pem = encode(first.label, first.content)
     if not pem.lstrip().startswith(_BLOCK):
         raise ValueError("PEM block type must be CERTIFICATE REQUEST")
@@ -98,16 +98,18 @@ def parse_request(pem: bytes) -> Request:
         raise ValueError("the certificate request is not signed by its own key")
     if not isinstance(key, PublicKey):
         raise ValueError("unsupported kind of key in the certificate request")  # noqa: TRY004
-    users = _values(subject, NameOID.COMMON_NAME)
-    return Request(
+    users = _attribute_values(subject, NameOID.COMMON_NAME)
+    return CertificateRequest(
         user=users[0] if len(users) == 1 else "",
-        groups=_values(subject, NameOID.ORGANIZATION_NAME),
+        groups=_attribute_values(subject, NameOID.ORGANIZATION_NAME),
         dns=tuple(n.value for n in names if isinstance(n, x509.DNSName)),
         ips=tuple(str(n.value) for n in names if isinstance(n, x509.IPAddress) and _is_host(n)),
         other=tuple(str(n.value) for n in names if not _is_host(n)),
         public_key=key,
-        extras=Extras(
-            tuple((oid, text) for oid in _KEPT_ATTRIBUTES for text in _values(subject, oid)),
+        extras=ExtraSubjectNames(
+            tuple(
+                (oid, text) for oid in _KEPT_ATTRIBUTES for text in _attribute_values(subject, oid)
+            ),
             tuple(name for name in names if isinstance(name, _KEPT_NAMES)),
         ),
     )
@@ -119,17 +121,17 @@ def request_name(key: bytes, subject: Subject, requester: str) -> str:
     The name is deterministic, like the kubelet's, so a run that was killed finds its earlier
     request.
     """
-    digest = hashlib.sha256(_public_bytes(_private(key).public_key()))
+    digest = hashlib.sha256(_public_bytes(_load_ec_private_key(key).public_key()))
     for part in (subject.user, *subject.groups, "", *subject.hosts, "", requester):
         digest.update(b"\0" + part.encode())
     return f"node-csr-{digest.hexdigest()[:40]}"
 
 
-def belongs(certificate: bytes, key: bytes) -> bool:
+def matches_private_key(certificate: bytes, key: bytes) -> bool:
     """Tell whether a certificate is for a private key, both PEM; False where one is unreadable."""
     try:
         public = x509.load_pem_x509_certificate(certificate).public_key()
-        private = _private(key)
+        private = _load_ec_private_key(key)
     except (UnsupportedAlgorithm, ValueError):
         return False
     return isinstance(public, PublicKey) and _public_bytes(public) == _public_bytes(
@@ -180,7 +182,7 @@ def _is_signed_with_sha1(request: x509.CertificateSigningRequest) -> bool:
     return True
 
 
-def _private(key: bytes) -> ec.EllipticCurvePrivateKey:
+def _load_ec_private_key(key: bytes) -> ec.EllipticCurvePrivateKey:
     loaded = serialization.load_pem_private_key(key, password=None)
     if not isinstance(loaded, ec.EllipticCurvePrivateKey):
         raise ValueError("the private key is not an EC key")  # noqa: TRY004  # of the file
@@ -206,5 +208,5 @@ def _is_host(name: x509.GeneralName) -> bool:
     return isinstance(name, x509.DNSName) or isinstance(name.value, IPv4Address | IPv6Address)
 
 
-def _values(name: x509.Name, oid: x509.ObjectIdentifier) -> tuple[str, ...]:
+def _attribute_values(name: x509.Name, oid: x509.ObjectIdentifier) -> tuple[str, ...]:
     return tuple(str(a.value) for a in name.get_attributes_for_oid(oid))

@@ -27,7 +27,7 @@ from wherry.pki import pem
 from wherry.pki.openssl_verdict import openssl_accepts
 
 if TYPE_CHECKING:
-    from wherry.pki.chain.certificate import Certificate
+    from wherry.pki.chain.certificate import ParsedCertificate
 
 log = logging.getLogger(__name__)
 _CIPHERS: Final = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -35,14 +35,16 @@ _CIPHERS: Final = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
 _LOOSE_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----")
 
 
-class Legacy(Enum):
+class LegacyCaller(Enum):
     """Callers for which a certificate that Wherry 0.3.0 accepted still works, with a warning."""
 
     KUBECONFIG = auto()
     OIDC = auto()
 
 
-def verifying_context(bundle: bytes | None, *, legacy: Legacy | None = None) -> ssl.SSLContext:
+def verifying_context(
+    bundle: bytes | None, *, legacy: LegacyCaller | None = None
+) -> ssl.SSLContext:
     """Return a client context that trusts the PEM certificates in `bundle`; None is the system's.
 
     A refusal is an `ssl.SSLCertVerificationError` from the handshake, and from every later read or
@@ -66,7 +68,7 @@ def verifying_context(bundle: bytes | None, *, legacy: Legacy | None = None) -> 
     context.verify_mode = ssl.CERT_NONE
     context.roots = parse_roots(
         block.content
-        for block in pem.blocks(bundle)
+        for block in pem.parse_pem_blocks(bundle)
         if block.label == pem.CERTIFICATE and not block.has_headers
     )
     if not context.roots and context.legacy_context is None:
@@ -87,7 +89,10 @@ def load_key_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> No
     Raises:
         ValueError: one is unreadable, or they do not belong together.
     """
-    with _pipe(pem.normalize_chain(certificate)) as first, _pipe(pem.normalize_key(key)) as second:
+    with (
+        _pipe_path_with(pem.normalize_chain(certificate)) as first,
+        _pipe_path_with(pem.normalize_key(key)) as second,
+    ):
         try:
             context.load_cert_chain(first, second, password=b"")  # never prompt
         except OSError as error:  # also "Illegal seek", when OpenSSL rereads the pipe
@@ -96,7 +101,7 @@ def load_key_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> No
 
 
 @contextmanager
-def _pipe(content: bytes) -> Iterator[str]:
+def _pipe_path_with(content: bytes) -> Iterator[str]:
     """Yield the path of a pipe with this content: `ssl` takes a key from a path only."""
     read_end, write_end = os.pipe()
     with os.fdopen(read_end, "rb"):
@@ -189,8 +194,8 @@ class _VerifyingContext(ssl.SSLContext):
     sslobject_class = _VerifyingObject
     sslsocket_class = _VerifyingSocket
     bundle: bytes | None
-    legacy: Legacy | None
-    roots: Sequence["Certificate"] = ()
+    legacy: LegacyCaller | None
+    roots: Sequence["ParsedCertificate"] = ()
 
     def verify_server(self, chain: Sequence[bytes], host: str, anchor: Sequence[bytes]) -> None:
         """Raise unless the server is trusted; `anchor` has the end of OpenSSL's path, if any."""
@@ -218,10 +223,10 @@ class _VerifyingContext(ssl.SSLContext):
         """The context that Wherry 0.3.0 used for this caller; None if there is none to ask."""
         if self.legacy is None:
             return None
-        if self.legacy is Legacy.OIDC and self.bundle is None:
+        if self.legacy is LegacyCaller.OIDC and self.bundle is None:
             return ssl.create_default_context()
         context, bundle = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), self.bundle
-        if self.legacy is Legacy.KUBECONFIG:
+        if self.legacy is LegacyCaller.KUBECONFIG:
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             bundle = bundle and (b"\n".join(_LOOSE_PEM.findall(bundle)) or bundle)
         try:

@@ -21,7 +21,7 @@ class TlsFiles:
     ca: Path
 
     @classmethod
-    def of(cls, directory: Path, identity: str) -> "TlsFiles":
+    def for_identity(cls, directory: Path, identity: str) -> "TlsFiles":
         """Return the files of `identity` in the data directory `directory`."""
         pki = directory / "pki"
         return cls(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
@@ -41,7 +41,7 @@ _TOLD: Final = ("NO_SHARED_CIPHER", "UNSUPPORTED_PROTOCOL")
 """OpenSSL's reasons for refusing clients that are too old, which get an alert, too."""
 
 
-class _ServerSide(ssl.SSLObject):
+class _AlertSendingSSLObject(ssl.SSLObject):
     """Sends the TLS alert that tells a client why its certificate or version is refused.
 
     asyncio and uvloop abort the connection when a handshake fails, which drops the pending alert,
@@ -74,8 +74,8 @@ def modification_times(files: Iterable[Path]) -> tuple[int, ...]:
 def server_context(files: TlsFiles, *, require_client: bool = True) -> ssl.SSLContext:
     """Return a server's context; without `require_client` a client certificate is optional."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.sslobject_class = _ServerSide
-    _load(context, files)
+    context.sslobject_class = _AlertSendingSSLObject
+    _load_tls_files(context, files)
     context.verify_mode = ssl.CERT_REQUIRED if require_client else ssl.CERT_OPTIONAL
     return context
 
@@ -88,11 +88,11 @@ def client_context(files: TlsFiles, *, check_hostname: bool = True) -> ssl.SSLCo
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = check_hostname
-    _load(context, files)
+    _load_tls_files(context, files)
     return context
 
 
-def presented(tls: ssl.SSLObject) -> bytes | None:
+def peer_certificate_chain(tls: ssl.SSLObject) -> bytes | None:
     """Return the peer's certificate and the chain that it sent, PEM; None if it sent none."""
     if tls.getpeercert(binary_form=True) is None:
         return None
@@ -101,7 +101,7 @@ def presented(tls: ssl.SSLObject) -> bytes | None:
     return "".join(each.public_bytes() for each in chain).encode()
 
 
-def _load(context: ssl.SSLContext, files: TlsFiles) -> None:
+def _load_tls_files(context: ssl.SSLContext, files: TlsFiles) -> None:
     files.check()
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:

@@ -18,7 +18,7 @@ _MAX_CHAIN_LENGTH: Final = 8
 Certificate = x509.Certificate
 
 
-def read(certificates: bytes) -> list[Certificate]:
+def parse_certificates(certificates: bytes) -> list[Certificate]:
     """Parse a bundle of PEM certificates, or a single DER certificate.
 
     Raises:
@@ -29,17 +29,17 @@ def read(certificates: bytes) -> list[Certificate]:
     return [x509.load_der_x509_certificate(certificates)]
 
 
-def end_s(certificate: Certificate) -> float:
+def not_after_s(certificate: Certificate) -> float:
     """Return the last second in which a certificate is valid, since the epoch."""
     return certificate.not_valid_after_utc.timestamp()
 
 
-def lasts(certificate: Certificate, now_s: float) -> bool:
+def is_valid_at(certificate: Certificate, now_s: float) -> bool:
     """Tell whether `now_s` (epoch seconds) lies within the certificate's validity period."""
-    return certificate.not_valid_before_utc.timestamp() <= now_s <= end_s(certificate)
+    return certificate.not_valid_before_utc.timestamp() <= now_s <= not_after_s(certificate)
 
 
-class Authorities:
+class ClientCaBundle:
     """The certificates of `--client-ca-file`.
 
     Args:
@@ -50,9 +50,9 @@ class Authorities:
     """
 
     def __init__(self, file: bytes) -> None:
-        self._anchors = read(file)
+        self._anchors = parse_certificates(file)
 
-    def until(self, chain: Sequence[Certificate], now_s: float) -> float | None:
+    def trusted_until(self, chain: Sequence[Certificate], now_s: float) -> float | None:
         """Verify a client's certificate chain; return when it expires, in epoch seconds, or None.
 
         Args:
@@ -63,23 +63,27 @@ class Authorities:
             The earliest notAfter of the leaf, the intermediates and the CA; None if the chain leads
             to no trusted CA, or one of its certificates is not valid at `now_s`.
         """
-        return self._until(chain[0], list(chain[1:_MAX_CHAIN_LENGTH]), now_s)
+        return self._chain_expiry(chain[0], list(chain[1:_MAX_CHAIN_LENGTH]), now_s)
 
-    def _until(self, one: Certificate, between: list[Certificate], now_s: float) -> float | None:
-        if not lasts(one, now_s):
+    def _chain_expiry(
+        self, one: Certificate, between: list[Certificate], now_s: float
+    ) -> float | None:
+        if not is_valid_at(one, now_s):
             return None
         for anchor in self._anchors:
-            if lasts(anchor, now_s) and _issued(one, anchor):
-                return min(end_s(one), end_s(anchor))
-        for issuer in [each for each in between if _is_authority(each) and _issued(one, each)]:
+            if is_valid_at(anchor, now_s) and _is_issued_by(one, anchor):
+                return min(not_after_s(one), not_after_s(anchor))
+        for issuer in [
+            each for each in between if _is_authority(each) and _is_issued_by(one, each)
+        ]:
             if issuer in between:  # else it was tried already, further up
                 between.remove(issuer)
-                if (above_s := self._until(issuer, between, now_s)) is not None:
-                    return min(end_s(one), above_s)
+                if (above_s := self._chain_expiry(issuer, between, now_s)) is not None:
+                    return min(not_after_s(one), above_s)
         return None
 
 
-def _issued(one: Certificate, issuer: Certificate) -> bool:
+def _is_issued_by(one: Certificate, issuer: Certificate) -> bool:
     try:
         one.verify_directly_issued_by(issuer)
     except (InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):

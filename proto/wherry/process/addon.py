@@ -12,7 +12,7 @@ from wherry.process.health import Health
 
 
 @dataclass(frozen=True, slots=True)
-class Master:
+class MasterContext:
     """The last argument of `serve(api, clock, rng, master)` in an add-on's `master.py`.
 
     Attributes:

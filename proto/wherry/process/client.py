@@ -16,7 +16,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.flags import FILE, Flag
 
 
-def _endpoints(given: tuple[str, ...]) -> tuple[str, ...]:
+def _validate_endpoints(given: tuple[str, ...]) -> tuple[str, ...]:
     for endpoint in given:
         if not endpoint.startswith(ENDPOINTS_FILE) and not is_endpoint(endpoint):
             raise click.BadParameter(f"{endpoint!r} is not of the form HOST:PORT")
@@ -33,7 +33,7 @@ class ClientFlags:
             "gRPC listener of an API server; repeat for each master. Or file:///PATH with a "
             "line for each, which is read again when a server fails."
         ),
-        Flag(metavar="HOST:PORT", parse=_endpoints),
+        Flag(metavar="HOST:PORT", parse=_validate_endpoints),
     ] = ("127.0.0.1:6444",)
     ca_file: Annotated[Path, FILE, "The cluster's CA."]
     cert_file: Annotated[Path, FILE, "The client's certificate."]

@@ -37,7 +37,9 @@ def process_command(
     `read_flags` for a command that also takes another kind of file.
     """
 
-    def configure(context: click.Context, _param: click.Parameter, path: Path | None) -> None:
+    def load_config_file(
+        context: click.Context, _param: click.Parameter, path: Path | None
+    ) -> None:
         if path is not None:
             found = (read_config or read_flags)(context.command, path)
             context.default_map = {**(context.default_map or {}), **found}
@@ -51,7 +53,7 @@ def process_command(
             type=click.Path(exists=True, dir_okay=False, path_type=Path),
             is_eager=True,
             expose_value=False,
-            callback=configure,
+            callback=load_config_file,
             help="YAML file with the same flags as keys; the command line wins.",
         )
         @click.option(

@@ -16,8 +16,8 @@ from typing import Any
 import click
 import yaml
 
-from wherry.api.yaml_text import spell
-from wherry.process.config_file import Warn, document, name_repeats
+from wherry.api.yaml_text import original_text
+from wherry.process.config_file import Warn, single_document, warn_duplicate_keys
 
 
 def parse_flags(
@@ -40,7 +40,7 @@ def parse_flags(
         if isinstance(parameter, click.Option) and parameter.expose_value
         for spelling in (*parameter.opts, *parameter.secondary_opts)
     }
-    file = document(text)
+    file = single_document(text)
     if not isinstance(file.value, dict | None):
         raise ValueError("expected a mapping of flags to values")  # noqa: TRY004  # a file's content is no type of ours
     given = [(line, key.lstrip("-").replace("_", "-"), value) for line, key, value in file.entries]
@@ -58,33 +58,33 @@ def parse_flags(
             raise ValueError(f"{where}: this flag was given before")
         if value not in (None, []):
             try:
-                found[option.name or ""] = _value(option, value, home, negated=negated)
+                found[option.name or ""] = _flag_value(option, value, home, negated=negated)
             except click.BadParameter as error:
                 raise ValueError(f"{where}: {error.message}") from error
-    name_repeats(file, warn)
+    warn_duplicate_keys(file, warn)
     return found
 
 
-def _value(option: click.Option, value: Any, home: str, *, negated: bool) -> Any:
+def _flag_value(option: click.Option, value: Any, home: str, *, negated: bool) -> Any:
     if isinstance(value, list) and option.multiple:
-        return [_text(option, item, home) for item in value if item is not None]
-    text = _text(option, value, home)
+        return [_flag_text(option, item, home) for item in value if item is not None]
+    text = _flag_text(option, value, home)
     if option.is_bool_flag:
         return click.BOOL.convert(text, None, None) is not negated
     return [text] if option.multiple else text
 
 
-def _text(option: click.Option, value: Any, home: str) -> str:
+def _flag_text(option: click.Option, value: Any, home: str) -> str:
     if isinstance(value, list | dict):
         kind = "a list" if isinstance(value, list) else "a mapping"
         raise click.BadParameter(f"expected one value, found {kind}")
-    text = spell(value)
+    text = original_text(value)
     if isinstance(option.type, click.Path) and (text == "~" or text.startswith("~/")):
         return home + text[1:]
     return text
 
 
-def one_line(error: yaml.YAMLError) -> str:
+def format_yaml_error(error: yaml.YAMLError) -> str:
     """Format a YAML parser's multi-line error as one line, with the line number if known."""
     if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
         problem = str(error.problem)

@@ -8,7 +8,7 @@ configuration file the type of the field decides what a value is, and null is th
     omitStages:             a list whose items are commented out: as if the key were not there
     secret: |               a field of bytes: base64, in which line ends do not count
 
-Manifests (`documents`) keep Kubernetes' rule, by which YAML's guess decides.
+Manifests (`parse_documents`) keep Kubernetes' rule, by which YAML's guess decides.
 
 A repeated key is named with both lines. It is an error, unless the caller passes `warn`: then the
 later value counts. Callers do so for the kinds of file that a released version takes with a
@@ -25,17 +25,17 @@ from wherry.api import yaml_text
 from wherry.api.errors import ConfigError
 from wherry.api.objects.view import null_free
 from wherry.api.yaml_text import Document
-from wherry.system.documents import Warn, documents, name_repeats
+from wherry.system.documents import Warn, parse_documents, warn_duplicate_keys
 from wherry.system.text import decode, read_text
 
 __all__ = [
     "Warn",
     "convert",
-    "document",
-    "documents",
-    "name_repeats",
     "parse_config",
+    "parse_documents",
     "read_config",
+    "single_document",
+    "warn_duplicate_keys",
 ]
 T = TypeVar("T")
 _LISTS: Final = (inspect.ListType, inspect.VarTupleType, inspect.SetType, inspect.FrozenSetType)
@@ -49,10 +49,10 @@ def read_config(path: Path, shape: type[T]) -> T:
         ConfigError: the content does not fit; the message names the file, and the line or the field.
     """
     try:
-        found = document(read_text(path))
+        found = single_document(read_text(path))
         if found.value is None:
             raise ConfigError(f"cannot use {path}: the file is empty")
-        name_repeats(found, None)
+        warn_duplicate_keys(found, None)
         return convert(found.value, shape)
     except ValueError as error:
         raise ConfigError(f"cannot use {path}: {error}") from error
@@ -64,18 +64,18 @@ def parse_config(data: bytes, shape: type[T], warn: Warn | None = None) -> T:
     Raises:
         ValueError: the content does not fit; the message names the line or the field.
     """
-    found = document(decode(data))
-    name_repeats(found, warn)
+    found = single_document(decode(data))
+    warn_duplicate_keys(found, warn)
     return convert(found.value, shape)
 
 
-def document(text: str, *, as_written: bool = True) -> Document:
+def single_document(text: str, *, as_written: bool = True) -> Document:
     """Return the only document of a file; its value is None if the file is empty.
 
     Raises:
-        ValueError: as `documents`, or there are several.
+        ValueError: as `parse_documents`, or there are several.
     """
-    first, *others = documents(text, as_written=as_written) or [Document(None, 1, [], [])]
+    first, *others = parse_documents(text, as_written=as_written) or [Document(None, 1, [], [])]
     if others:
         raise ValueError(f"line {others[0].line}: expected one document, found another after ---")
     return first
@@ -90,38 +90,38 @@ def convert(value: Any, shape: type[T]) -> T:
         ValueError: it is not of this shape; the message names the field.
     """
     try:
-        return msgspec.convert(_typed(value, inspect.type_info(shape)), shape)
+        return msgspec.convert(_coerce_to_type(value, inspect.type_info(shape)), shape)
     except msgspec.ValidationError as error:  # no ValueError in msgspec 0.19
         raise ValueError(str(error)) from error
 
 
-def _typed(value: Any, wanted: inspect.Type) -> Any:
+def _coerce_to_type(value: Any, wanted: inspect.Type) -> Any:
     """Coerce a YAML value towards the type `wanted`; leave mismatches for msgspec to report."""
     options = wanted.types if isinstance(wanted, inspect.UnionType) else (wanted,)
     if isinstance(value, str | int | float):
-        return _scalar(value, options)
+        return _coerce_scalar(value, options)
     for option in options:
         if isinstance(option, _LISTS) and isinstance(value, list | None):
-            return [v if v is None else _typed(v, option.item_type) for v in value or ()]
+            return [v if v is None else _coerce_to_type(v, option.item_type) for v in value or ()]
         if isinstance(option, inspect.DictType) and isinstance(value, dict | None):
             given = (value or {}).items()
-            return {k: _typed(v, option.value_type) for k, v in given if v is not None}
+            return {k: _coerce_to_type(v, option.value_type) for k, v in given if v is not None}
         if isinstance(option, inspect.StructType) and isinstance(value, dict | None):
-            return _struct(value or {}, option)
+            return _coerce_struct_fields(value or {}, option)
     return null_free(value)
 
 
-def _struct(given: dict[str, Any], struct: inspect.StructType) -> dict[str, Any]:
+def _coerce_struct_fields(given: dict[str, Any], struct: inspect.StructType) -> dict[str, Any]:
     found = {key: value for key, value in given.items() if value is not None}
     for field in struct.fields:
         key = field.encode_name
         if key in found or (key in given and field.required):
-            found[key] = _typed(given[key], field.type)
+            found[key] = _coerce_to_type(given[key], field.type)
     return found
 
 
-def _scalar(value: str | float, options: tuple[inspect.Type, ...]) -> Any:
-    types, text = {type(option) for option in options}, yaml_text.spell(value)
+def _coerce_scalar(value: str | float, options: tuple[inspect.Type, ...]) -> Any:
+    types, text = {type(option) for option in options}, yaml_text.original_text(value)
     if _SCALARS.get(type(value)) in types:
         return value
     if inspect.StrType in types:
@@ -130,5 +130,5 @@ def _scalar(value: str | float, options: tuple[inspect.Type, ...]) -> Any:
         return "".join(text.split())
     if types.isdisjoint(_SCALARS.values()):
         return value
-    guessed = yaml_text.guess(text)
+    guessed = yaml_text.parse_plain_scalar(text)
     return value if guessed is None else guessed

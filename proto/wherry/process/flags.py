@@ -59,10 +59,12 @@ class Flag:
         self.spellings = spellings
         self.details = details
         if parse is not None:
-            details.update(type=str, callback=functools.partial(_parsed, parse))
+            details.update(type=str, callback=functools.partial(_parse_callback, parse))
 
 
-def _parsed(parse: Callable[[Any], object], _context: object, _flag: object, text: Any) -> object:
+def _parse_callback(
+    parse: Callable[[Any], object], _context: object, _flag: object, text: Any
+) -> object:
     try:
         return parse(text)
     except (ValueError, ConfigError) as error:
@@ -79,7 +81,7 @@ Directory = Annotated[Path, DIRECTORY, Argument()]
 Output = Annotated[Literal["text", "json"], "Output format.", Flag("-o", "--output")]
 
 
-def duration_s(text: str) -> float:
+def parse_duration_flag(text: str) -> float:
     """Parse the value of a duration flag, such as `1h30m`."""
     try:
         return parse_duration(text)
@@ -87,9 +89,9 @@ def duration_s(text: str) -> float:
         raise click.BadParameter(f"{text!r}: expected something like 12h or 30m") from error
 
 
-def minutes_or_off(text: str) -> int:
+def parse_minutes_or_off(text: str) -> int:
     """Parse a duration flag that is at least `1m`, or `0` for off; return whole seconds."""
-    seconds = duration_s(text)
+    seconds = parse_duration_flag(text)
     if seconds < 60 and seconds != 0:
         raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for none")
     return int(seconds)
@@ -101,18 +103,18 @@ def with_flags(function: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(function)
     def command(*args: Any, **values: Any) -> None:
         built = {name: from_parameters(of, values) for name, of in groups.items()}
-        grouped = {name for of in groups.values() for name, _ in _options(of)}
+        grouped = {name for of in groups.values() for name, _ in _dataclass_options(of)}
         function(*args, **built, **{k: v for k, v in values.items() if k not in grouped})
 
     groups: dict[str, Any] = {}
     for name, each in reversed([*inspect.signature(function).parameters.items()]):
         if is_dataclass(each.annotation) and name != "process":
             groups[name] = each.annotation
-            for _, option in reversed([*_options(each.annotation)]):
+            for _, option in reversed([*_dataclass_options(each.annotation)]):
                 option(command)
         elif get_origin(each.annotation) is Annotated:
             default = MISSING if each.default is each.empty else each.default
-            _option(name, each.annotation, default)(command)
+            _build_option(name, each.annotation, default)(command)
     return command
 
 
@@ -144,19 +146,19 @@ def from_parameters(kind: type[T], values: Mapping[str, Any]) -> T:
     )
 
 
-def _options(kind: Any) -> Iterator[tuple[str, Callable[[Any], Any]]]:
+def _dataclass_options(kind: Any) -> Iterator[tuple[str, Callable[[Any], Any]]]:
     types = get_type_hints(kind, include_extras=True)
     for field in fields(kind):
         of = types[field.name]
         if is_dataclass(of):
-            yield from _options(of)
+            yield from _dataclass_options(of)
         else:
-            yield field.name, _option(field.name, of, field.default)
+            yield field.name, _build_option(field.name, of, field.default)
 
 
-def _option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
+def _build_option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
     notes = getattr(of, "__metadata__", ())
-    details = _of_type(of.__origin__ if notes else of)
+    details = _option_arguments_for_type(of.__origin__ if notes else of)
     spellings = (f"--{name.replace('_', '-')}",)
     for note in notes:
         if isinstance(note, str):
@@ -176,13 +178,13 @@ def _option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
     return click.option(*spellings, name, **{"show_default": True, **details})
 
 
-def _of_type(of: Any) -> dict[str, Any]:
+def _option_arguments_for_type(of: Any) -> dict[str, Any]:
     """Return the `click.option` arguments that follow from a flag field's Python type."""
     origin, parts = get_origin(of), get_args(of)
     if origin is tuple:
-        return {**_of_type(parts[0]), "multiple": True}
+        return {**_option_arguments_for_type(parts[0]), "multiple": True}
     if origin in (Union, UnionType):  # with None
-        return _of_type(parts[0])
+        return _option_arguments_for_type(parts[0])
     if origin is Literal:
         return {"type": click.Choice(parts)}
     if of is bool:

@@ -55,7 +55,7 @@ class Health:
         """Return the message of each failed check, by name."""
         return {name: why for name, check in self._checks.items() if (why := check())}
 
-    def report(self) -> str:
+    def readyz_report(self) -> str:
         """Return the text of `/readyz?verbose`."""
         failed = self.failures()
         lines = [
@@ -64,7 +64,7 @@ class Health:
         ]
         return "\n".join([*lines, "readyz check failed" if failed else "readyz check passed", ""])
 
-    def answer(self, target: str) -> tuple[int, str, bytes]:
+    def response_for_path(self, target: str) -> tuple[int, str, bytes]:
         """Return (status, content type, body) for a path."""
         path = target.partition("?")[0]
         if path in self.pages:
@@ -79,23 +79,27 @@ class Health:
         if path == "/readyz":
             code = 503 if self.failures() else 200
             verbose = "verbose" in target or code != 200
-            return code, "text/plain", self.report().encode() if verbose else b"ok"
+            return code, "text/plain", self.readyz_report().encode() if verbose else b"ok"
         return 404, "text/plain", b"404 page not found\n"
 
     async def serve(self, port: int) -> asyncio.Server:
         """Serve the health endpoints on 127.0.0.1:`port`; the caller closes the server."""
-        return await asyncio.start_server(self._connection, _LOOPBACK, port, limit=_HEAD_LIMIT)
+        return await asyncio.start_server(
+            self._handle_connection, _LOOPBACK, port, limit=_HEAD_LIMIT
+        )
 
-    async def _connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         try:
             async with asyncio.timeout(_READ_S):
                 head = await reader.readuntil(b"\r\n\r\n")
             parts = head.split(b"\r\n", 1)[0].decode("latin-1").split(" ")
             target = parts[1] if len(parts) > 1 else ""
             if target.startswith("/metrics"):  # a second, with hundreds of custom kinds
-                code, kind, body = await asyncio.to_thread(self.answer, target)
+                code, kind, body = await asyncio.to_thread(self.response_for_path, target)
             else:
-                code, kind, body = self.answer(target)
+                code, kind, body = self.response_for_path(target)
             reason = {200: "OK", 404: "Not Found", 503: "Service Unavailable"}[code]
             writer.write(
                 f"HTTP/1.1 {code} {reason}\r\nContent-Type: {kind}\r\n"
@@ -110,7 +114,7 @@ class Health:
             writer.close()
 
 
-async def not_ready(port: int) -> str | None:
+async def probe_not_ready_reason(port: int) -> str | None:
     """Return None if `/readyz` on a loopback port answers 200, and else why not."""
     answer = await fetch(port, "/readyz")
     if answer is None:
@@ -119,7 +123,7 @@ async def not_ready(port: int) -> str | None:
     return None if ok else failed_checks(body)
 
 
-async def problems(port: int) -> dict[str, str] | None:
+async def fetch_problems(port: int) -> dict[str, str] | None:
     """Return the problems of the process on a loopback port, by name; None if it gives no list."""
     ok, body = await fetch(port, "/problems") or (False, "")
     try:
@@ -130,7 +134,7 @@ async def problems(port: int) -> dict[str, str] | None:
 
 
 @cache
-def _source() -> tuple[str, int] | None:
+def _probe_source_address() -> tuple[str, int] | None:
     """Return the probes' source address 127.0.0.2; None if it cannot be bound, as on macOS."""
     with socket.socket() as attempt:
         try:
@@ -144,7 +148,9 @@ async def fetch(port: int, path: str) -> tuple[bool, str] | None:
     """GET a path on a loopback port; return whether it was 200 and the body, None without answer."""
     try:
         async with asyncio.timeout(PROBE_S):
-            reader, writer = await asyncio.open_connection(_LOOPBACK, port, local_addr=_source())
+            reader, writer = await asyncio.open_connection(
+                _LOOPBACK, port, local_addr=_probe_source_address()
+            )
             try:
                 writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
                 await writer.drain()

@@ -45,19 +45,19 @@ class LogFile:
             with suppress(OSError):  # the user's pipes are at their limit: the default size will do
                 fcntl.fcntl(reading, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
 
-        def copy() -> None:
+        def copy_from_pipe() -> None:
             with suppress(BlockingIOError):
                 self.write(os.read(reading, _PIPE_BYTES))
 
         loop = asyncio.get_running_loop()
         self._tail = b""
         self.write(b"")  # the file is there before the child has said anything
-        loop.add_reader(reading, copy)
+        loop.add_reader(reading, copy_from_pipe)
         try:
             yield writing
         finally:
             loop.remove_reader(reading)
-            copy()  # not until the end of the pipe: the child's children may keep it open
+            copy_from_pipe()  # not until the end of the pipe: the child's children may keep it open
             os.close(reading)
             os.close(writing)
 

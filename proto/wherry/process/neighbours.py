@@ -47,7 +47,7 @@ class NeighbourFlags:
         return ports
 
 
-async def with_neighbours(own: bytes, ports: Mapping[str, int]) -> bytes:
+async def with_neighbour_metrics(own: bytes, ports: Mapping[str, int]) -> bytes:
     """Return a page of metrics with those of the processes at `ports`, and whether each is ready."""
     if not ports:
         return own

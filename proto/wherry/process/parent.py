@@ -36,11 +36,11 @@ def die_with_parent() -> None:
 def watch_parent() -> None:
     """Have the running loop raise SIGTERM when the supervisor named by the environment is gone."""
 
-    def look() -> None:
+    def check_parent() -> None:
         if str(os.getppid()) == supervisor:
-            asyncio.get_running_loop().call_later(_LOOK_S, look)
+            asyncio.get_running_loop().call_later(_LOOK_S, check_parent)
         else:
             signal.raise_signal(signal.SIGTERM)
 
     if supervisor := os.environ.pop(_VARIABLE, ""):
-        look()
+        check_parent()

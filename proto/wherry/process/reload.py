@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 EVERY_S: Final = 10.0
 
 
-class Reload:
+class FileReloader:
     """Reloads files, such as certificates, whenever the modification time of one changes.
 
     If loading fails, the old content stays in use and the next check tries again.
@@ -31,7 +31,7 @@ class Reload:
         self._what = what
         self._files = files
         self._load = load
-        self._seen = self._times()
+        self._seen = self._modification_times()
 
     async def run(self) -> None:
         """Check the files every `EVERY_S` seconds, until cancelled."""
@@ -41,7 +41,7 @@ class Reload:
 
     def check(self) -> None:
         """Reload the files if a modification time has changed; keep the old state on failure."""
-        times = self._times()
+        times = self._modification_times()
         if not times or times == self._seen:
             return
         try:
@@ -52,14 +52,14 @@ class Reload:
             self._seen = times
             log.info("using the new %s %s", self._what, self._files[0])
 
-    def _times(self) -> tuple[int, ...]:
+    def _modification_times(self) -> tuple[int, ...]:
         try:
             return modification_times(self._files)
         except OSError:
             return ()
 
 
-class CertificateReload(Reload):
+class TlsContextReloader(FileReloader):
     """Loads certificate, key and authority into a context whenever the files were written.
 
     Open connections keep the old ones. An authority that is new in its file is trusted

@@ -58,7 +58,7 @@ class ProcessOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Runtime:
+class ProcessRuntime:
     """The clock, random source and health checks that a process passes to its `main`."""
 
     clock: Clock
@@ -66,18 +66,18 @@ class Runtime:
     health: Health
 
 
-def run(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> None:
+def run(main: Callable[[ProcessRuntime], Awaitable[None]], options: ProcessOptions) -> None:
     """Run `main` until it ends or the process is asked to stop; exits the interpreter."""
     _set_up_logs(options.log_level, options.log_format)
-    _keep_descriptors()
-    _allow_open_files()
+    _set_close_on_exec()
+    _raise_open_file_limit()
     gc.set_threshold(*_GC_THRESHOLDS)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         code = runner.run(_supervise(main, options))
     sys.exit(code)
 
 
-def _allow_open_files() -> None:
+def _raise_open_file_limit() -> None:
     """Raise the soft limit of open files, which systemd and login shells leave at 1,024.
 
     Go's runtime raises it too.
@@ -89,7 +89,7 @@ def _allow_open_files() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def _keep_descriptors() -> None:
+def _set_close_on_exec() -> None:
     """Mark inherited file descriptors close-on-exec, except the three standard streams.
 
     Otherwise a mount helper could keep the data directory's lock.
@@ -101,40 +101,42 @@ def _keep_descriptors() -> None:
                     os.set_inheritable(int(path.name), False)  # noqa: FBT003  # positional only
 
 
-async def _supervise(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> int:
-    runtime = Runtime(SystemClock(), SystemRandom(), Health())
-    task = asyncio.ensure_future(_serve(main, runtime, options))
+async def _supervise(
+    main: Callable[[ProcessRuntime], Awaitable[None]], options: ProcessOptions
+) -> int:
+    runtime = ProcessRuntime(SystemClock(), SystemRandom(), Health())
+    task = asyncio.ensure_future(_run_with_health_server(main, runtime, options))
     loop = asyncio.get_running_loop()
     asked: list[signal.Signals] = []
 
-    def stop(number: signal.Signals) -> None:
+    def on_stop_signal(number: signal.Signals) -> None:
         asked.append(number)
         if len(asked) == 1:
             log.info("stopping", extra={"signal": number.name})
             task.cancel()
-            loop.call_later(options.drain_s, _give_up, options.drain_s)
+            loop.call_later(options.drain_s, _kill_after_drain_timeout, options.drain_s)
 
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop, number)
+        loop.add_signal_handler(number, on_stop_signal, number)
     watch_parent()
     try:
         await task
     except asyncio.CancelledError:
         log.info("stopped")
     except BaseException as error:  # noqa: BLE001  # the last frame: nobody is left to tell
-        return _explain(options.name, error)
+        return _report_fatal_error(options.name, error)
     return 0
 
 
-def _give_up(drain_s: float) -> None:
+def _kill_after_drain_timeout(drain_s: float) -> None:
     log.error("did not drain in %.0f s", drain_s)
     sys.stderr.flush()
     signal.raise_signal(signal.SIGKILL)
 
 
-def _explain(name: str, error: BaseException) -> int:
+def _report_fatal_error(name: str, error: BaseException) -> int:
     """Report the error that ended the process; return exit code 2 for ConfigErrors, else 1."""
-    causes = list(leaves(error))
+    causes = list(leaf_exceptions(error))
     if all(isinstance(cause, ConfigError) for cause in causes):
         for said in dict.fromkeys(map(str, causes)):
             sys.stderr.write(f"wherry {name}: {said}\n")
@@ -145,17 +147,19 @@ def _explain(name: str, error: BaseException) -> int:
     return 1
 
 
-def leaves(error: BaseException) -> Iterator[BaseException]:
+def leaf_exceptions(error: BaseException) -> Iterator[BaseException]:
     """Yield the single exceptions inside nested ExceptionGroups, or else `error` itself."""
     if isinstance(error, BaseExceptionGroup):
         for inner in error.exceptions:
-            yield from leaves(inner)
+            yield from leaf_exceptions(inner)
     else:
         yield error
 
 
-async def _serve(
-    main: Callable[[Runtime], Awaitable[None]], runtime: Runtime, options: ProcessOptions
+async def _run_with_health_server(
+    main: Callable[[ProcessRuntime], Awaitable[None]],
+    runtime: ProcessRuntime,
+    options: ProcessOptions,
 ) -> None:
     if not options.health_port:
         await main(runtime)
@@ -171,7 +175,7 @@ async def _serve(
         await main(runtime)
 
 
-def _extra(record: logging.LogRecord) -> dict[str, object]:
+def _extra_fields(record: logging.LogRecord) -> dict[str, object]:
     return {k: v for k, v in record.__dict__.items() if k not in _PLAIN}
 
 
@@ -180,7 +184,7 @@ class _TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a log record as a text line, with its `extra` values as key=value pairs."""
-        pairs = "".join(f" {k}={v}" for k, v in _extra(record).items())
+        pairs = "".join(f" {k}={v}" for k, v in _extra_fields(record).items())
         where = record.name.removeprefix("wherry.")
         line = f"{_LETTER.get(record.levelname, '?')} {format_micro_time(record.created)} {where}: {record.getMessage()}{pairs}"
         if record.exc_info:
@@ -198,7 +202,7 @@ class _JsonFormatter(logging.Formatter):
             "level": record.levelname.lower(),
             "logger": record.name,
             "msg": record.getMessage(),
-            **_extra(record),
+            **_extra_fields(record),
         }
         if record.exc_info:
             entry["stacktrace"] = self.formatException(record.exc_info)

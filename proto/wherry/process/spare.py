@@ -31,23 +31,23 @@ _MAX_DESCRIPTORS: Final = 16
 _SYS_PIDFD_OPEN: Final = 434  # on amd64 and arm64 alike
 
 
-class Spare:
+class SpareProcess:
     """A pre-forked process that waits to become a child of the supervisor.
 
-    After `become`, the object is used like an `asyncio.subprocess.Process`.
+    After `run_as_child`, the object is used like an `asyncio.subprocess.Process`.
     """
 
-    def __init__(self, earlier: Sequence["Spare"]) -> None:
+    def __init__(self, earlier: Sequence["SpareProcess"]) -> None:
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         ours = [each._orders for each in (*earlier, self)]  # noqa: SLF001  # of this class
         self._process = multiprocessing.get_context("fork").Process(
-            target=_wait_for_order, args=(theirs, ours)
+            target=_wait_for_command, args=(theirs, ours)
         )
         with theirs:
             self._process.start()
         self.pid = self._process.pid or 0
 
-    def become(self, argv: Sequence[str], output: int, inherits: Sequence[int]) -> bool:
+    def run_as_child(self, argv: Sequence[str], output: int, inherits: Sequence[int]) -> bool:
         """Make the fork run `argv` (`python -m MODULE ...`); return False if it cannot be told.
 
         `output` is the descriptor for its stdout and stderr; `inherits` are further ones to pass.
@@ -84,12 +84,12 @@ class Spare:
         self._orders.close()
 
 
-def fork_spares(count: int) -> list[Spare]:
+def fork_spares(count: int) -> list[SpareProcess]:
     """Fork up to `count` spare processes; the caller must `dismiss` each in the end.
 
     The list is shorter or empty where the system does not support spares, or threads already run.
     """
-    spares: list[Spare] = []
+    spares: list[SpareProcess] = []
     if sys.platform != "linux":
         return spares
     with suppress(OSError):
@@ -98,7 +98,7 @@ def fork_spares(count: int) -> list[Spare]:
         os.close(_open_pidfd(os.getpid()))  # Linux 5.3
         gc.freeze()  # or the first collection of each process would write to every shared page
         for _ in range(count):
-            spares.append(Spare(spares))
+            spares.append(SpareProcess(spares))
     return spares
 
 
@@ -110,7 +110,7 @@ def _open_pidfd(pid: int) -> int:
     return descriptor
 
 
-def _wait_for_order(orders: socket.socket, supervisors: Sequence[socket.socket]) -> None:
+def _wait_for_command(orders: socket.socket, supervisors: Sequence[socket.socket]) -> None:
     os.setsid()
     die_with_parent()
     for each in supervisors:

@@ -32,7 +32,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
 from wherry.process.log_file import LogFile
 from wherry.process.parent import child_environment, die_with_parent
-from wherry.process.spare import Spare
+from wherry.process.spare import SpareProcess
 
 log = logging.getLogger(__name__)
 HEALTHY_S: Final = 10.0
@@ -51,7 +51,7 @@ _FAILING: Final = 3
 `CONFIG_CODE`, once is enough."""
 
 
-class State(StrEnum):
+class ChildState(StrEnum):
     """The lifecycle state of a supervised child process; WAITING is the restart back-off."""
 
     STARTING = "starting"
@@ -61,7 +61,7 @@ class State(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Child:
+class ChildSpec:
     """A child process to supervise: its command, log file and readiness check."""
 
     name: str
@@ -86,9 +86,9 @@ class Child:
 
 
 @dataclass(slots=True)
-class _Life:
+class _ChildStatus:
     log: LogFile | None
-    state: State = State.STARTING
+    state: ChildState = ChildState.STARTING
     pid: int = 0
     restarts: int = 0
     short_lives: int = 0
@@ -102,13 +102,13 @@ class _Life:
     outcome: asyncio.Event = field(default_factory=asyncio.Event)
     """A process that began after the last `restart` is ready, or failing."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """A process has ended since the last `end`."""
+    """A process has ended since the last `stop_child`."""
     started: bool = False
     outdated: bool = False
     """The running process has read void data, so it is killed and not left to finish its work."""
 
 
-def stop_order(children: Sequence[Child]) -> list[list[str]]:
+def stop_order(children: Sequence[ChildSpec]) -> list[list[str]]:
     """Return the children's names in groups to stop in turn, each before those it uses."""
     order: TopologicalSorter[str] = TopologicalSorter()
     for child in children:
@@ -148,13 +148,13 @@ class Supervisor:
 
     def __init__(
         self,
-        children: Sequence[Child],
+        children: Sequence[ChildSpec],
         *,
         rng: Random,
         stop_s: float = STOP_S,
         stop_all_s: float = STOP_ALL_S,
         healthy_s: float = HEALTHY_S,
-        spares: Sequence[Spare] = (),
+        spares: Sequence[SpareProcess] = (),
     ) -> None:
         self._spares = list(spares)
         self._children = children
@@ -162,11 +162,13 @@ class Supervisor:
         self._stop_s = stop_s
         self._stop_all_s = stop_all_s
         self._healthy_s = healthy_s
-        self._lives = {c.name: _Life(LogFile(c.log_file) if c.log_file else None) for c in children}
+        self._lives = {
+            c.name: _ChildStatus(LogFile(c.log_file) if c.log_file else None) for c in children
+        }
         self._stopping = asyncio.Event()
         self._stopped_by_s = float("inf")
 
-    def states(self) -> dict[str, tuple[State, int, int]]:
+    def states(self) -> dict[str, tuple[ChildState, int, int]]:
         """Return (state, pid, restarts) of each child."""
         return {name: (life.state, life.pid, life.restarts) for name, life in self._lives.items()}
 
@@ -174,7 +176,7 @@ class Supervisor:
         """Return a message for each child that is crash-looping, by the child's name."""
         return {name: life.failure for name, life in self._lives.items() if life.failure}
 
-    async def ready(self, *, unless_failing: Collection[str] = ()) -> None:
+    async def wait_ready(self, *, unless_failing: Collection[str] = ()) -> None:
         """Wait until each child has been ready once, or, if in `unless_failing`, is failing."""
         for name, life in self._lives.items():
             await (life.tried if name in unless_failing else life.ready_once).wait()
@@ -189,10 +191,10 @@ class Supervisor:
         life.outcome.clear()
         life.restart.set()
         await life.outcome.wait()
-        if life.state is not State.RUNNING:
+        if life.state is not ChildState.RUNNING:
             raise ConfigError(life.failure)
 
-    async def end(self, name: str) -> None:
+    async def stop_child(self, name: str) -> None:
         """End a child's process, and return when it has ended; the next one starts at once."""
         life = self._lives[name]
         life.ended.clear()
@@ -209,7 +211,9 @@ class Supervisor:
         misconfigured: asyncio.Future[None] = loop.create_future()
         async with asyncio.TaskGroup() as group:
             keepers = {
-                child.name: group.create_task(self._keep(child, misconfigured), name=child.name)
+                child.name: group.create_task(
+                    self._supervise_child(child, misconfigured), name=child.name
+                )
                 for child in self._children
             }
             try:
@@ -222,15 +226,17 @@ class Supervisor:
                         self._lives[name].stop.set()
                     await asyncio.wait([keepers[name] for name in names])
 
-    async def _keep(self, child: Child, misconfigured: "asyncio.Future[None]") -> None:
+    async def _supervise_child(
+        self, child: ChildSpec, misconfigured: "asyncio.Future[None]"
+    ) -> None:
         life = self._lives[child.name]
         backoff = Backoff(self._rng, first_s=0.2, most_s=30.0)
         loop = asyncio.get_running_loop()
         stopping = asyncio.ensure_future(self._stopping.wait())
         try:
-            await _first(stopping, self._predecessors(child))
+            await _wait_first_completed(stopping, self._wait_for_predecessors(child))
             while not self._stopping.is_set():
-                life.state = State.STARTING
+                life.state = ChildState.STARTING
                 began_s = loop.time()
                 life.restart.clear()
                 life.outdated = False
@@ -243,8 +249,8 @@ class Supervisor:
                 said = life.log.last_line if life.log else "see above"
                 if code == CONFIG_CODE and child.outdates_users and child.outdates_users():
                     log.warning("%s", said)
-                    self._outdate_users(child.name)
-                    await _first(stopping, asyncio.sleep(backoff.next_s()))
+                    self._mark_dependents_outdated(child.name)
+                    await _wait_first_completed(stopping, asyncio.sleep(backoff.next_s()))
                     continue
                 first_refusal = code == CONFIG_CODE and not life.ready_once.is_set()
                 if first_refusal and not (child.retried and child.retried(said)):
@@ -255,31 +261,31 @@ class Supervisor:
                     backoff.reset()
                 delay_s = backoff.next_s()
                 life.restarts += 1
-                life.state = State.WAITING
-                _note_end(child, life, code, said)
-                await _first(stopping, asyncio.sleep(delay_s))
+                life.state = ChildState.WAITING
+                _record_exit(child, life, code, said)
+                await _wait_first_completed(stopping, asyncio.sleep(delay_s))
         finally:
-            life.state = State.STOPPED
+            life.state = ChildState.STOPPED
             stopping.cancel()
 
-    def _outdate_users(self, name: str) -> None:
+    def _mark_dependents_outdated(self, name: str) -> None:
         for child in self._children:
             if name in (*child.after, *child.uses):
                 self._lives[child.name].outdated = True
                 self._lives[child.name].restart.set()
-                self._outdate_users(child.name)
+                self._mark_dependents_outdated(child.name)
 
-    async def _predecessors(self, child: Child) -> None:
+    async def _wait_for_predecessors(self, child: ChildSpec) -> None:
         for name in child.after:
             await self._lives[name].ready_once.wait()
 
-    async def _run_once(self, child: Child, life: _Life) -> int:
+    async def _run_once(self, child: ChildSpec, life: _ChildStatus) -> int:
         with life.log.pipe() if life.log else nullcontext() as output:
             first, life.started = not life.started, True
             if self._spares and output is not None and first:
                 spare = self._spares.pop(0)
-                if spare.become(child.argv, output, child.inherits):
-                    return await self._wait(child, life, spare)
+                if spare.run_as_child(child.argv, output, child.inherits):
+                    return await self._wait_for_exit(child, life, spare)
             process = await asyncio.create_subprocess_exec(
                 *child.argv,
                 stdin=asyncio.subprocess.DEVNULL,
@@ -290,16 +296,19 @@ class Supervisor:
                 preexec_fn=die_with_parent,
                 start_new_session=True,  # Ctrl-C is for the supervisor alone
             )
-            return await self._wait(child, life, process)
+            return await self._wait_for_exit(child, life, process)
 
-    async def _wait(
-        self, child: Child, life: _Life, process: asyncio.subprocess.Process | Spare
+    async def _wait_for_exit(
+        self,
+        child: ChildSpec,
+        life: _ChildStatus,
+        process: asyncio.subprocess.Process | SpareProcess,
     ) -> int:
         life.pid = process.pid
-        probe = asyncio.ensure_future(self._probe(child, life))
+        probe = asyncio.ensure_future(self._probe_readiness(child, life))
         exited = asyncio.ensure_future(process.wait())
         try:
-            await _first(exited, life.stop.wait(), life.restart.wait())
+            await _wait_first_completed(exited, life.stop.wait(), life.restart.wait())
         finally:
             probe.cancel()
             if not exited.done():
@@ -311,7 +320,7 @@ class Supervisor:
                 process.kill()
         return await exited
 
-    async def _probe(self, child: Child, life: _Life) -> None:
+    async def _probe_readiness(self, child: ChildSpec, life: _ChildStatus) -> None:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         patience_s, said = PATIENCE_S, ""
@@ -322,7 +331,7 @@ class Supervisor:
                 values = {"child": child.name, "why": why, "log": str(child.log_file)}
                 log.warning("not ready yet", extra=values)
             await asyncio.sleep(probe_delay_s(elapsed_s))
-        life.state = State.RUNNING
+        life.state = ChildState.RUNNING
         life.ready_once.set()
         life.tried.set()
         if not life.restart.is_set():
@@ -333,7 +342,7 @@ class Supervisor:
         life.short_lives, life.failure = 0, ""
 
 
-def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
+def _record_exit(child: ChildSpec, life: _ChildStatus, code: int, said: str) -> None:
     """Record a child's exit: log it, or set `life.failure` once the child is crash-looping."""
     life.short_lives += 1
     has_said = code > 0 and child.log_file is not None  # below 0: a signal, which it cannot report
@@ -355,7 +364,9 @@ def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
         life.outcome.set()
 
 
-async def _first(task: "asyncio.Task[Any]", *others: Coroutine[Any, Any, object]) -> None:
+async def _wait_first_completed(
+    task: "asyncio.Task[Any]", *others: Coroutine[Any, Any, object]
+) -> None:
     """Wait until `task` or one of `others` has ended; then cancel `others`."""
     beside = [asyncio.ensure_future(other) for other in others]
     try:

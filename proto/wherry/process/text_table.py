@@ -10,7 +10,7 @@ Row = Sequence[str]
 
 def format_columns(rows: Sequence[Row], *, gap: int = 2) -> list[str]:
     """Return a line for each row, with left-aligned cells that are `gap` spaces apart."""
-    widths = _widths(rows)
+    widths = _column_widths(rows)
     return [(" " * gap).join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
@@ -18,14 +18,14 @@ def format_grid(
     head: Row, rows: Sequence[Row], *, align_head: Callable[[str, int], str] = str.center
 ) -> str:
     """Return a table with borders and right-aligned cells, as `etcdctl -w table` prints it."""
-    widths = _widths([head, *rows])
+    widths = _column_widths([head, *rows])
     rule = "".join(f"+{'-' * (width + 2)}" for width in widths) + "+"
 
-    def line(row: Row, align: Callable[[str, int], str] = str.rjust) -> str:
+    def format_row(row: Row, align: Callable[[str, int], str] = str.rjust) -> str:
         return f"| {' | '.join(map(align, row, widths))} |"
 
-    return "\n".join([rule, line(head, align_head), rule, *map(line, rows), rule])
+    return "\n".join([rule, format_row(head, align_head), rule, *map(format_row, rows), rule])
 
 
-def _widths(rows: Sequence[Row]) -> list[int]:
+def _column_widths(rows: Sequence[Row]) -> list[int]:
     return [max(map(len, column)) for column in zip(*rows, strict=True)]

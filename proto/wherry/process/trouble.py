@@ -3,7 +3,7 @@
 import logging
 
 
-class Trouble:
+class FailureLogger:
     """One task's current failure; `ended` is logged when an attempt succeeds again."""
 
     def __init__(self, log: logging.Logger, ended: str) -> None:
@@ -11,13 +11,13 @@ class Trouble:
         self._ended = ended
         self.message: str | None = None
 
-    def failed(self, message: str) -> None:
+    def record_failure(self, message: str) -> None:
         """Record a failed attempt, and log `message` unless it repeats the last failure."""
         if message != self.message:
             self._log.warning("%s", message)
         self.message = message
 
-    def succeeded(self) -> None:
+    def record_success(self) -> None:
         """Record a successful attempt, and log the recovery if the previous attempt failed."""
         if self.message is not None:
             self._log.info("%s", self._ended)

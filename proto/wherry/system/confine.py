@@ -27,24 +27,24 @@ _PR_SET_PDEATHSIG = 1
 _PR_SET_NO_NEW_PRIVS = 38
 
 
-def _call(function: str, *arguments: int) -> None:
+def _call_libc(function: str, *arguments: int) -> None:
     if getattr(ctypes.CDLL(None, use_errno=True), function)(*map(ctypes.c_ulong, arguments)):
         raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")
 
 
-def _write(name: str, text: str) -> None:
+def _write_proc_self(name: str, text: str) -> None:
     with open(f"/proc/self/{name}", "w", encoding="ascii") as file:  # noqa: PTH123
         file.write(text)
 
 
-def _enter(root: str) -> None:
+def _enter_chroot(root: str) -> None:
     user, group = os.geteuid(), os.getegid()
-    _write("oom_score_adj", "1000")  # the kernel takes it before the store
+    _write_proc_self("oom_score_adj", "1000")  # the kernel takes it before the store
     if user:  # in a user namespace everybody may call chroot; exec drops that right again
-        _call("unshare", _CLONE_NEWUSER)
-        _write("setgroups", "deny")
-        _write("uid_map", f"{user} {user} 1")
-        _write("gid_map", f"{group} {group} 1")
+        _call_libc("unshare", _CLONE_NEWUSER)
+        _write_proc_self("setgroups", "deny")
+        _write_proc_self("uid_map", f"{user} {user} 1")
+        _write_proc_self("gid_map", f"{group} {group} 1")
     os.chroot(root)
     os.chdir("/input")
     if not user:
@@ -57,12 +57,12 @@ def main(parent: str, root: str, program: str, *arguments: str) -> None:
     """Enter the root directory, drop privileges, and execute the program; never returns."""
     try:
         executable = os.open(program, os.O_RDONLY)
-        _enter(root)
+        _enter_chroot(root)
         resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
         resource.setrlimit(resource.RLIMIT_FSIZE, (_FILE_BYTES, _FILE_BYTES))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-        _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL)  # last: a change of user clears it
+        _call_libc("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        _call_libc("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL)  # last: a change of user clears it
         if os.getppid() == int(parent):
             given = {k[len(PREFIX) :]: v for k, v in os.environ.items() if k.startswith(PREFIX)}
             os.execve(executable, [program.rpartition("/")[2], *arguments], given)  # noqa: S606

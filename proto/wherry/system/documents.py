@@ -15,7 +15,7 @@ _JSON_STRING: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
 _NOT_ASCII: Final = re.compile(r"[^ -~]")
 
 
-def documents(text: str, *, as_written: bool = False) -> list[Document]:
+def parse_documents(text: str, *, as_written: bool = False) -> list[Document]:
     """Return the documents that are not empty; `as_written` is that of `yaml_text.decode_all`.
 
     Raises:
@@ -49,7 +49,7 @@ def _yaml_string(found: re.Match[str]) -> str:
     return f"? {string}{found[2]} " if found[2] else string
 
 
-def name_repeats(found: Document, warn: Warn | None) -> None:
+def warn_duplicate_keys(found: Document, warn: Warn | None) -> None:
     """Call `warn` with a message for each key that is repeated in the YAML document.
 
     Raises:

@@ -35,7 +35,7 @@ class Installation:
     extras: tuple[str, ...] = ()
 
 
-def own_installation() -> Installation:
+def detect_installation() -> Installation:
     own, prefix = metadata.distribution("wherry"), Path(sys.prefix)
     origin = json.loads(own.read_text("direct_url.json") or "{}")
     source = origin.get("url", _ANY_SOURCE)
@@ -81,7 +81,7 @@ def install_command(installation: Installation, extra: str) -> str:
     return shlex.join(commands[installation.tool])
 
 
-def advice_for_process(installation: Installation, extra: str) -> str:
+def install_advice(installation: Installation, extra: str) -> str:
     """Return how a child of `wherry up` gets `extra`; a machine's or uvx's copy cannot be changed."""
     if installation.tool in ("other", "uvx"):
         return "install Wherry again with it"

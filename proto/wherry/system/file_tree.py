@@ -28,7 +28,7 @@ _ATTRIBUTES: Final = ("user.", "system.posix_acl_", "security.capability")
 """The extended attributes that are kept. Others, such as SELinux labels, belong to the machine."""
 
 
-class Type(enum.IntEnum):
+class EntryType(enum.IntEnum):
     """The type of a file tree entry; `MORE` continues a file, `END` closes a directory.
 
     `LINK` is a hard link.
@@ -37,13 +37,13 @@ class Type(enum.IntEnum):
     DIRECTORY, END, FILE, MORE, LINK, SYMLINK, FIFO = range(7)
 
 
-class Entry(msgspec.Struct, array_like=True, gc=False):
+class TreeEntry(msgspec.Struct, array_like=True, gc=False):
     """One item in the stream of a directory tree: a directory, file piece, link or FIFO.
 
     `data` is a piece of a file, a symbolic link's target, or a hard link's path from the top.
     """
 
-    type: Type
+    type: EntryType
     name: bytes = b""
     data: bytes = b""
     mode: int = 0
@@ -53,7 +53,7 @@ class Entry(msgspec.Struct, array_like=True, gc=False):
     attributes: dict[str, bytes] = {}
 
 
-class Tally(msgspec.Struct):
+class TreeTotals(msgspec.Struct):
     """The counts and the checksum of a directory tree that was read or written.
 
     `digest` sums a hash of each path with its type, owner, mode, attributes and content, so that
@@ -68,14 +68,16 @@ class Tally(msgspec.Struct):
     lost_attributes: int = 0
 
 
-def _named(error: OSError, path: bytes) -> OSError:
+def _error_with_path(error: OSError, path: bytes) -> OSError:
     """Return `error` with `path` as its file name, escaping control characters from a pod."""
     return OSError(error.errno, error.strerror, repr(path.decode(errors="replace") or ".")[1:-1])
 
 
-def _described(type_: Type, name: bytes, status: os.stat_result, fd: int | None = None) -> Entry:
-    mode = 0 if type_ is Type.SYMLINK else stat.S_IMODE(status.st_mode)
-    entry = Entry(type_, name, b"", mode, status.st_uid, status.st_gid, status.st_mtime_ns)
+def _entry_from_stat(
+    type_: EntryType, name: bytes, status: os.stat_result, fd: int | None = None
+) -> TreeEntry:
+    mode = 0 if type_ is EntryType.SYMLINK else stat.S_IMODE(status.st_mode)
+    entry = TreeEntry(type_, name, b"", mode, status.st_uid, status.st_gid, status.st_mtime_ns)
     if fd is not None and hasattr(os, "listxattr"):
         with contextlib.suppress(OSError):  # the file system has none
             if names := os.listxattr(fd):
@@ -91,30 +93,30 @@ class TreeReader:
     """
 
     def __init__(self, top: Path) -> None:
-        self.tally = Tally()
+        self.tally = TreeTotals()
         self._top = top
         self._path = b""
         self._linked: dict[tuple[int, int], tuple[bytes, bytes, int]] = {}
         """By device and inode: the first path, its fingerprint, and the links yet to come."""
 
-    def batches(self) -> Generator[list[Entry], None, None]:
+    def batches(self) -> Generator[list[TreeEntry], None, None]:
         """Yield the directory tree's entries in lists of about 512 KiB."""
         batch, size_bytes = [], 0
         fd = os.open(self._top, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            for entry in self._directory(fd, b"", 0):
+            for entry in self._read_directory(fd, b"", 0):
                 batch.append(entry)
                 size_bytes += len(entry.data) + 512 + sum(map(len, entry.attributes.values()))
                 if size_bytes >= 2 * _PIECE_BYTES:
                     yield batch
                     batch, size_bytes = [], 0
         except OSError as error:
-            raise _named(error, self._path) from error
+            raise _error_with_path(error, self._path) from error
         finally:
             os.close(fd)
         yield batch
 
-    def _directory(self, fd: int, prefix: bytes, depth: int) -> Iterator[Entry]:
+    def _read_directory(self, fd: int, prefix: bytes, depth: int) -> Iterator[TreeEntry]:
         if depth > MAX_DEPTH:
             raise OSError(errno.ELOOP, f"more than {MAX_DEPTH} levels of directories")
         with os.scandir(fd) as children:
@@ -124,37 +126,37 @@ class TreeReader:
                 with contextlib.suppress(FileNotFoundError):
                     is_directory = child.is_dir(follow_symlinks=False)
                     if not (is_directory or child.is_file(follow_symlinks=False)):
-                        yield from self._special(fd, name, path)
+                        yield from self._read_special_file(fd, name, path)
                         continue
                     flags = DIRECTORY_FLAGS if is_directory else os.O_NOFOLLOW | os.O_NONBLOCK
                     own = os.open(name, flags, dir_fd=fd)
                     try:
                         if is_directory:
-                            yield Entry(Type.DIRECTORY, name)
-                            yield from self._directory(own, path + b"/", depth + 1)
+                            yield TreeEntry(EntryType.DIRECTORY, name)
+                            yield from self._read_directory(own, path + b"/", depth + 1)
                         else:
-                            yield from self._file(own, name, path)
+                            yield from self._read_file(own, name, path)
                     finally:
                         os.close(own)
-        end = _described(Type.END, b"", os.fstat(fd), fd)
-        self._add(prefix, _fingerprint(end))
+        end = _entry_from_stat(EntryType.END, b"", os.fstat(fd), fd)
+        self._add_to_checksum(prefix, _fingerprint(end))
         yield end
 
-    def _special(self, parent: int, name: bytes, path: bytes) -> Iterator[Entry]:
+    def _read_special_file(self, parent: int, name: bytes, path: bytes) -> Iterator[TreeEntry]:
         status = os.lstat(name, dir_fd=parent)
         if stat.S_ISLNK(status.st_mode):
-            entry = _described(Type.SYMLINK, name, status)
+            entry = _entry_from_stat(EntryType.SYMLINK, name, status)
             entry.data = os.readlink(name, dir_fd=parent)
         elif stat.S_ISFIFO(status.st_mode):
-            entry = _described(Type.FIFO, name, status)
+            entry = _entry_from_stat(EntryType.FIFO, name, status)
         else:
             self.tally.skipped += 1
             return
         self.tally.files += 1
-        self._add(path, _fingerprint(entry) + entry.data)
+        self._add_to_checksum(path, _fingerprint(entry) + entry.data)
         yield entry
 
-    def _file(self, fd: int, name: bytes, path: bytes) -> Iterator[Entry]:
+    def _read_file(self, fd: int, name: bytes, path: bytes) -> Iterator[TreeEntry]:
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode):
             raise OSError(errno.EAGAIN, "it was replaced during the copy")
@@ -162,9 +164,9 @@ class TreeReader:
         self.tally.files += 1
         if status.st_nlink > 1 and inode in self._linked:
             first, fingerprint, links = self._linked.pop(inode)
-            yield Entry(Type.LINK, name, first)
+            yield TreeEntry(EntryType.LINK, name, first)
         else:
-            entry = piece = _described(Type.FILE, name, status, fd)
+            entry = piece = _entry_from_stat(EntryType.FILE, name, status, fd)
             first, links, size_bytes, crc = path, status.st_nlink, 0, 0
             while True:  # up to its size at the start: a log may grow faster than it is read
                 piece.data = os.read(fd, min(status.st_size - size_bytes, _PIECE_BYTES))
@@ -173,18 +175,18 @@ class TreeReader:
                 yield piece
                 if size_bytes >= status.st_size or not piece.data:
                     break
-                piece = Entry(Type.MORE)
+                piece = TreeEntry(EntryType.MORE)
             fingerprint = _fingerprint(entry) + b"%d %d" % (size_bytes, crc)
         if links > 1:
             self._linked[inode] = (first, fingerprint, links - 1)
-        self._add(path, fingerprint)
+        self._add_to_checksum(path, fingerprint)
 
-    def _add(self, path: bytes, fingerprint: bytes) -> None:
+    def _add_to_checksum(self, path: bytes, fingerprint: bytes) -> None:
         digest = hashlib.blake2b(path + b"\0" + fingerprint, digest_size=8).digest()
         self.tally.digest = (self.tally.digest + int.from_bytes(digest)) % 2**64
 
 
-def _fingerprint(entry: Entry) -> bytes:
+def _fingerprint(entry: TreeEntry) -> bytes:
     return msgspec.msgpack.encode((entry.type, entry.mode, entry.uid, entry.gid, entry.attributes))
 
 
@@ -195,17 +197,17 @@ class TreeWriter:
     """
 
     def __init__(self, top: Path) -> None:
-        self.tally = Tally()
+        self.tally = TreeTotals()
         self._open = [os.open(top, os.O_RDONLY | os.O_DIRECTORY)]
         self._names: list[bytes] = []
-        self._file: tuple[int, Entry] | None = None
+        self._file: tuple[int, TreeEntry] | None = None
 
     @property
     def complete(self) -> bool:
         """Whether the whole tree has been written: the top directory's END entry has arrived."""
         return not self._open
 
-    def path(self, entry: Entry) -> bytes:
+    def entry_path(self, entry: TreeEntry) -> bytes:
         """Return the path of `entry`, the next one to write, relative to the top directory."""
         return b"/".join([*self._names, entry.name])
 
@@ -217,53 +219,55 @@ class TreeWriter:
             os.close(fd)
         self._file, self._open = None, []
 
-    def write(self, entries: Iterable[Entry]) -> None:
+    def write(self, entries: Iterable[TreeEntry]) -> None:
         """Create the files, directories and links for the next `entries` of the stream."""
         for entry in entries:
             try:
-                self._write(entry)
+                self._write_entry(entry)
             except OSError as error:
-                raise _named(error, self.path(entry)) from error
+                raise _error_with_path(error, self.entry_path(entry)) from error
             except (ValueError, OverflowError) as error:
-                raise _named(OSError(errno.EINVAL, str(error)), self.path(entry)) from error
+                raise _error_with_path(
+                    OSError(errno.EINVAL, str(error)), self.entry_path(entry)
+                ) from error
 
-    def _write(self, entry: Entry) -> None:
-        if entry.type is Type.MORE:
+    def _write_entry(self, entry: TreeEntry) -> None:
+        if entry.type is EntryType.MORE:
             self._append(entry.data)
             return
         if self._file is not None:
-            self._finish(*self._file)
+            self._apply_metadata(*self._file)
             fd, self._file = self._file[0], None
             os.close(fd)
         if not 0 < len(self._open) <= MAX_DEPTH + 1:
             raise ValueError("the stream has a path outside the tree")
         parent = self._open[-1]
-        if entry.type is Type.END:
-            self._finish(parent, entry)
+        if entry.type is EntryType.END:
+            self._apply_metadata(parent, entry)
             os.close(self._open.pop())
             del self._names[-1:]
-        elif entry.type is Type.DIRECTORY:
-            os.mkdir(_checked(entry.name), 0o700, dir_fd=parent)
+        elif entry.type is EntryType.DIRECTORY:
+            os.mkdir(_validate_name(entry.name), 0o700, dir_fd=parent)
             self._open.append(os.open(entry.name, DIRECTORY_FLAGS, dir_fd=parent))
             self._names.append(entry.name)
         else:
-            self._create(parent, _checked(entry.name), entry)
+            self._create(parent, _validate_name(entry.name), entry)
             self.tally.files += 1
 
-    def _create(self, parent: int, name: bytes, entry: Entry) -> None:
-        if entry.type is Type.FILE:
+    def _create(self, parent: int, name: bytes, entry: TreeEntry) -> None:
+        if entry.type is EntryType.FILE:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # O_EXCL follows no link
             self._file = (os.open(name, flags, 0o600, dir_fd=parent), entry)
             self._append(entry.data)
-        elif entry.type is Type.LINK:
-            *directories, first = map(_checked, entry.data.split(b"/"))
+        elif entry.type is EntryType.LINK:
+            *directories, first = map(_validate_name, entry.data.split(b"/"))
             with contextlib.ExitStack() as opened:
                 fd = self._open[0]
                 for directory in directories:
                     fd = os.open(directory, DIRECTORY_FLAGS, dir_fd=fd)
                     opened.callback(os.close, fd)
                 os.link(first, name, src_dir_fd=fd, dst_dir_fd=parent, follow_symlinks=False)
-        elif entry.type is Type.SYMLINK:
+        elif entry.type is EntryType.SYMLINK:
             os.symlink(entry.data, name, dir_fd=parent)
             try:
                 os.chown(name, entry.uid, entry.gid, dir_fd=parent, follow_symlinks=False)
@@ -285,7 +289,7 @@ class TreeWriter:
         while rest:
             rest = rest[os.write(fd, rest) :]
 
-    def _finish(self, fd: int, entry: Entry) -> None:
+    def _apply_metadata(self, fd: int, entry: TreeEntry) -> None:
         """Apply the entry's owner, extended attributes, mode and mtime to `fd`.
 
         The owner comes first, because changing it clears capabilities and set-id bits.
@@ -306,7 +310,7 @@ class TreeWriter:
         os.utime(fd, ns=(entry.mtime_ns,) * 2)
 
 
-def _checked(name: bytes) -> bytes:
+def _validate_name(name: bytes) -> bytes:
     if name in (b"", b".", b"..") or b"/" in name:
         raise ValueError("the stream has a path in place of a name")
     return name

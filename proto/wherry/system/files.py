@@ -20,7 +20,7 @@ def sync_data(fd: int) -> None:
     os.fsync(fd)
 
 
-def reserve(fd: int, size: int) -> None:
+def preallocate(fd: int, size: int) -> None:
     """Preallocate disk space for the first `size` bytes of a non-sparse file, keeping its data."""
     if hasattr(os, "posix_fallocate"):
         os.posix_fallocate(fd, 0, size)

@@ -1,6 +1,6 @@
 """Runs a program in a root directory of its own, where it sees only the files that it is given.
 
-    /input   what `give` has written; its working directory
+    /input   what `add_file` has written; its working directory
     /etc     copies of the master's `hosts` and `resolv.conf`
     /tmp     the only place that its user owns
 
@@ -36,7 +36,7 @@ class Jail:
         self.root = directory / "root"
         self._in, self.out, self.err = (directory / name for name in ("in", "out", "err"))
 
-    def give(self, name: str, data: bytes, mode: int = 0o444) -> None:
+    def add_file(self, name: str, data: bytes, mode: int = 0o444) -> None:
         """Write a file into the chroot; a relative `name` is under its working directory."""
         path = self.root / str(Path("/input", name)).lstrip("/")
         for folder in reversed(path.relative_to(self.root).parents):
@@ -45,13 +45,13 @@ class Jail:
         path.write_bytes(data)
         path.chmod(mode if not os.geteuid() else mode | 0o600)
 
-    def give_libraries(self) -> None:
+    def copy_libraries(self) -> None:
         """Copy the loader and the libraries of a program that is linked dynamically."""
         with contextlib.suppress(FileNotFoundError):
             ldd = ["ldd", self.program]
             listed = subprocess.run(ldd, capture_output=True, text=True, check=False)  # noqa: S603
             for path in re.findall(r"(/\S+) \(0x", listed.stdout):
-                self.give(os.path.normpath(path), Path(path).read_bytes(), 0o555)
+                self.add_file(os.path.normpath(path), Path(path).read_bytes(), 0o555)
 
     async def run(
         self, arguments: Sequence[str], environment: Mapping[str, str], stdin: bytes = b""
@@ -83,7 +83,7 @@ class Jail:
 
 
 @contextlib.contextmanager
-def jail(program: str) -> Iterator[Jail]:
+def temporary_jail(program: str) -> Iterator[Jail]:
     """Make a root directory for the program at this path, and remove it in the end."""
     prefix = f"wherry-{Path(program).name}-{os.getpid()}-"
     with tempfile.TemporaryDirectory(prefix=prefix) as directory:
@@ -95,7 +95,7 @@ def jail(program: str) -> Iterator[Jail]:
             os.chown(made.root / "tmp", confine.USER, confine.USER)
         for name in ("/etc/hosts", "/etc/resolv.conf"):
             with contextlib.suppress(FileNotFoundError):
-                made.give(name, Path(name).read_bytes())
+                made.add_file(name, Path(name).read_bytes())
         yield made
 
 
@@ -110,12 +110,12 @@ def remove_leftovers(name: str) -> None:
                 shutil.rmtree(path)
 
 
-def proxies() -> dict[str, str]:
+def proxy_environment() -> dict[str, str]:
     """Return the master's settings of HTTP proxies, as environment variables."""
     return {n.upper(): os.environ.get(n.upper()) or os.environ.get(n, "") for n in _PROXIES}
 
 
-def system_authorities() -> bytes:
+def system_ca_bundle() -> bytes:
     """Return the certificates that the master trusts, as PEM."""
     for name in (ssl.get_default_verify_paths().cafile, *_BUNDLES):
         if name and Path(name).is_file():

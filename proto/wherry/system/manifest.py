@@ -7,17 +7,17 @@ fields that it needs.
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from wherry.system.documents import Warn, documents, is_json, name_repeats
+from wherry.system.documents import Warn, is_json, parse_documents, warn_duplicate_keys
 
 
-class Item(NamedTuple):
+class ManifestItem(NamedTuple):
     """One unvalidated object of a manifest, and the line on which its YAML document begins."""
 
     value: Any
     line: int
 
 
-def parse_manifest(text: str, warn: Warn = lambda _: None) -> list[Item]:
+def parse_manifest(text: str, warn: Warn = lambda _: None) -> list[ManifestItem]:
     """Return the value of each document that is not empty; a List is replaced by its items.
 
     A repeated key is an error in YAML. In JSON the later value counts, and `warn` is called.
@@ -28,9 +28,9 @@ def parse_manifest(text: str, warn: Warn = lambda _: None) -> list[Item]:
     text = text.removeprefix("\ufeff")
     on_repeat = warn if is_json(text) else None
     found = []
-    for document in documents(text):
-        name_repeats(document, on_repeat)
-        found += [Item(value, document.line) for value in flatten(document.value)]
+    for document in parse_documents(text):
+        warn_duplicate_keys(document, on_repeat)
+        found += [ManifestItem(value, document.line) for value in flatten(document.value)]
     return found
 
 

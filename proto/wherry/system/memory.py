@@ -23,18 +23,18 @@ _COLLECT_S: Final = 60.0
 _COLLECT_SHARE: Final = 0.002
 
 
-def _find(name: str) -> Any:
+def _find_libc_function(name: str) -> Any:
     try:
         return getattr(ctypes.CDLL(None), name)
     except (AttributeError, OSError):  # another C library, which has its own ways
         return None
 
 
-_trim = _find("malloc_trim")
-_set = _find("mallopt")
+_trim = _find_libc_function("malloc_trim")
+_set = _find_libc_function("mallopt")
 
 
-def give_back() -> None:
+def trim_heap() -> None:
     """Return freed memory to the system; takes some 10 ms for 100 MB."""
     if _trim is not None:
         _trim(0)
@@ -50,13 +50,13 @@ def collect_regularly(after_s: float = _COLLECT_S) -> None:
     def collect() -> None:
         began_s = time.thread_time()
         gc.collect()
-        give_back()
+        trim_heap()
         collect_regularly(max(_COLLECT_S, (time.thread_time() - began_s) / _COLLECT_SHARE))
 
     asyncio.get_running_loop().call_later(after_s, collect)
 
 
-class Turnover:
+class HeapTrimmer:
     """Returns freed memory to the system once enough connections or streams have ended.
 
     Memory is released once more a little later, because not all that was counted is free yet: a
@@ -69,11 +69,11 @@ class Turnover:
         self._bytes = 0
         self._rest_in = 0  # sweeps; 0: there is none
 
-    def let_go(self, size: int) -> None:
-        """Count `size` bytes as freed, towards the threshold at which `sweep` trims the heap."""
+    def count_freed(self, size: int) -> None:
+        """Count `size` bytes as freed, towards the threshold at which `trim_if_due` trims the heap."""
         self._bytes += size
 
-    def sweep(self) -> None:
+    def trim_if_due(self) -> None:
         """Collect garbage and trim the heap if enough was freed; call about once a second."""
         much = self._bytes >= self._most
         rest = self._rest_in == 1
@@ -81,10 +81,10 @@ class Turnover:
         if much or rest:
             self._bytes = 0
             gc.collect()  # what was cancelled is kept by its own traceback, and collections are rare
-            give_back()
+            trim_heap()
 
 
-def keep_freed(most_bytes: int) -> None:
+def set_trim_threshold(most_bytes: int) -> None:
     """Make glibc keep up to `most_bytes` of freed heap, and avoid mmap for blocks that large.
 
     The mmap threshold is capped at 32 MiB.

@@ -27,8 +27,8 @@ def revision() -> str:
     """Return the commit as `1dd1378a`, or `1dd1378a-dirty` with changed files; "" if unknown."""
     if FILE.exists():
         return str(json.loads(FILE.read_bytes())["revision"])
-    commit = _git("rev-parse", "HEAD")[:8]
-    if commit and _git("status", "--porcelain", "--untracked-files=no"):
+    commit = _run_git("rev-parse", "HEAD")[:8]
+    if commit and _run_git("status", "--porcelain", "--untracked-files=no"):
         return f"{commit}-dirty"
     return commit
 
@@ -56,13 +56,13 @@ def format_file() -> str:
     return json.dumps(values, indent=2) + "\n"
 
 
-def describe() -> str:
+def version_string() -> str:
     """Return the version and the revision, as `0.2.0 (5c1e90b2)`."""
     version, commit = metadata.version("wherry"), revision()
     return f"{version} ({commit})" if commit else version
 
 
-def _git(*arguments: str) -> str:
+def _run_git(*arguments: str) -> str:
     """Return git's output, "" if it fails. Root may ask in a user's checkout, and writes nothing."""
     repository = _CHECKOUT / ".git"
     if not repository.exists():

@@ -3,7 +3,7 @@
 from typing import Final
 
 from wherry.api import Json, mesh
-from wherry.xds.resource import ADS, address, connection_manager, extension, protocol_options
+from wherry.xds.resource import ADS, connection_manager, extension, protocol_options, socket_address
 
 REGEX_SIZE: Final = 32768
 """The largest program of RE2 that Envoy accepts. Its default of 100 refuses common expressions."""
@@ -21,8 +21,8 @@ def bootstrap(uid: str, service: str, *, ipv6: bool) -> Json:
 
     With `ipv6`, which the kernel must have, the probe and the metrics answer in both families.
     """
-    admin = address("127.0.0.1", mesh.ADMIN_PORT)
-    relay = _cluster("relay", {"pipe": {"path": f"{mesh.CONFIG_DIR}/{mesh.SOCKET_FILE}"}})
+    admin = socket_address("127.0.0.1", mesh.ADMIN_PORT)
+    relay = _static_cluster("relay", {"pipe": {"path": f"{mesh.CONFIG_DIR}/{mesh.SOCKET_FILE}"}})
     relay |= protocol_options(explicit_http_config={"http2_protocol_options": {}})
     retry = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "1s"}}
     anywhere = "::" if ipv6 else "0.0.0.0"  # noqa: S104
@@ -35,10 +35,12 @@ def bootstrap(uid: str, service: str, *, ipv6: bool) -> Json:
         "deferred_stat_options": {"enable_deferred_creation_stats": True},
         "layered_runtime": {"layers": [{"name": "static", "static_layer": runtime}]},
         "static_resources": {
-            "clusters": [relay, _cluster("admin", admin)],
+            "clusters": [relay, _static_cluster("admin", admin)],
             "listeners": [
-                _page("health", anywhere, mesh.HEALTH_PORT, mesh.HEALTH_PATH, "/ready"),
-                _page(
+                _admin_page_listener(
+                    "health", anywhere, mesh.HEALTH_PORT, mesh.HEALTH_PATH, "/ready"
+                ),
+                _admin_page_listener(
                     "metrics",
                     anywhere,
                     mesh.METRICS_PORT,
@@ -60,12 +62,12 @@ def bootstrap(uid: str, service: str, *, ipv6: bool) -> Json:
     }
 
 
-def _cluster(name: str, at: Json) -> Json:
+def _static_cluster(name: str, at: Json) -> Json:
     endpoints = [{"lb_endpoints": [{"endpoint": {"address": at}}]}]
     return {"name": name, "load_assignment": {"cluster_name": name, "endpoints": endpoints}}
 
 
-def _page(name: str, ip: str, port: int, path: str, of_admin: str) -> Json:
+def _admin_page_listener(name: str, ip: str, port: int, path: str, of_admin: str) -> Json:
     """Return an Envoy listener that serves only the admin page `of_admin`, under `path`."""
     route = {"match": {"path": path}, "route": {"cluster": "admin", "prefix_rewrite": of_admin}}
     hosts = [{"name": name, "domains": ["*"], "routes": [route]}]

@@ -30,8 +30,8 @@ from wherry.process.files import atomic_write
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
 from wherry.xds import stream
 from wherry.xds.bootstrap import bootstrap
-from wherry.xds.resource import Key
-from wherry.xds.session import Session
+from wherry.xds.resource import ResourceKey
+from wherry.xds.session import DeltaSession
 
 log = logging.getLogger(__name__)
 _CHANNEL: Final = (
@@ -45,7 +45,7 @@ _CHANNEL: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Pilots:
+class PilotConnector:
     """How a relay reaches Pilot; `hosts` and `credentials` are called for each connection."""
 
     hosts: Callable[[], Sequence[str]]
@@ -57,20 +57,20 @@ class Pilots:
 class Relay:
     """Relays Pilot's xDS configuration to a node's sidecars, on one Unix socket per pod.
 
-    A pod is served from `open` until `close`, also across restarts of the agent.
+    A pod is served from `serve_sidecar` until `stop_sidecar`, also across restarts of the agent.
     """
 
-    def __init__(self, directory: Path, upstream: Pilots) -> None:
+    def __init__(self, directory: Path, upstream: PilotConnector) -> None:
         self._directory = directory
         self._checkpoint = directory / "checkpoint"
         self._pilots = upstream
-        self._store: dict[Key, Resource] = {}
+        self._store: dict[ResourceKey, Resource] = {}
         self._servers: dict[str, grpc.aio.Server] = {}
-        self._sessions: dict[Session, asyncio.Event] = {}
+        self._sessions: dict[DeltaSession, asyncio.Event] = {}
         self._pods_changed = asyncio.Condition()
         self._saved = True
 
-    async def open(self, uid: str, service: str) -> Path:
+    async def serve_sidecar(self, uid: str, service: str) -> Path:
         """Serve a pod's sidecar; return the directory that it must mount at `mesh.CONFIG_DIR`.
 
         Raises:
@@ -78,11 +78,11 @@ class Relay:
         """
         path = self._directory / uid
         async with self._pods_changed:
-            await asyncio.to_thread(self._prepare, path, service)
+            await asyncio.to_thread(self._prepare_pod_directory, path, service)
             await self._listen(uid)
         return path
 
-    async def close(self, uid: str) -> None:
+    async def stop_sidecar(self, uid: str) -> None:
         """Stop serving the sidecar of the pod `uid`, and remove its socket and bootstrap file."""
         async with self._pods_changed:
             if server := self._servers.pop(uid, None):
@@ -96,8 +96,8 @@ class Relay:
         Runs until cancelled.
         """
         try:
-            self._store = await asyncio.to_thread(self._recall)
-            self._notify(list(self._store))
+            self._store = await asyncio.to_thread(self._load_checkpoint)
+            self._notify_sessions(list(self._store))
             async with self._pods_changed:
                 for file in self._directory.glob(f"*/{mesh.BOOTSTRAP_FILE}"):
                     try:
@@ -107,21 +107,21 @@ class Relay:
                             "the sidecar of pod %s gets no changes: %s", file.parent.name, error
                         )
             while True:
-                await self._until(lambda: bool(self._servers))
+                await self._wait_for_pods(lambda: bool(self._servers))
                 async with asyncio.TaskGroup() as tasks:
-                    following = tasks.create_task(self._follow())
-                    await self._until(lambda: not self._servers)
+                    following = tasks.create_task(self._follow_pilot())
+                    await self._wait_for_pods(lambda: not self._servers)
                     following.cancel()
         finally:
             for server in list(self._servers.values()):
                 await server.stop(None)
             self._servers.clear()
 
-    async def _until(self, holds: Callable[[], bool]) -> None:
+    async def _wait_for_pods(self, holds: Callable[[], bool]) -> None:
         async with self._pods_changed:
             await self._pods_changed.wait_for(holds)
 
-    def _prepare(self, path: Path, service: str) -> None:
+    def _prepare_pod_directory(self, path: Path, service: str) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
         self._directory.chmod(0o700)  # all that keeps the node's users from the sockets
         path.mkdir(exist_ok=True)
@@ -132,7 +132,7 @@ class Relay:
     async def _listen(self, uid: str) -> None:
         if uid in self._servers:
             return
-        server = stream.server(partial(self._serve, uid), streams=4)
+        server = stream.create_xds_server(partial(self._serve, uid), streams=4)
         socket = self._directory / uid / mesh.SOCKET_FILE
         folder = os.open(socket.parent, os.O_PATH)
         try:
@@ -151,10 +151,10 @@ class Relay:
     async def _serve(
         self, uid: str, requests: AsyncIterator[DeltaDiscoveryRequest], context: stream.Context
     ) -> None:
-        session = Session(uid)
+        session = DeltaSession(uid)
         wake = self._sessions[session] = asyncio.Event()
 
-        async def write() -> None:
+        async def write_responses() -> None:
             while True:
                 await wake.wait()
                 wake.clear()
@@ -163,7 +163,7 @@ class Relay:
 
         try:
             async with asyncio.TaskGroup() as tasks:
-                writing = tasks.create_task(write())
+                writing = tasks.create_task(write_responses())
                 async for request in requests:
                     if why := request.error_detail.message:
                         log.warning("the sidecar of pod %s refuses a change: %r", uid, why[:2000])
@@ -178,12 +178,12 @@ class Relay:
         finally:
             del self._sessions[session]
 
-    def _notify(self, keys: Sequence[Key]) -> None:
+    def _notify_sessions(self, keys: Sequence[ResourceKey]) -> None:
         for session, wake in self._sessions.items():
-            session.notice(keys)
+            session.mark_changed(keys)
             wake.set()
 
-    async def _follow(self) -> None:
+    async def _follow_pilot(self) -> None:
         backoff, told = Backoff(self._pilots.rng, first_s=0.2, most_s=2.0), False
         while True:
             hosts = list(self._pilots.hosts())
@@ -210,7 +210,7 @@ class Relay:
         async with grpc.aio.secure_channel(
             f"{target}:{self._pilots.port}", self._pilots.credentials(), _CHANNEL
         ) as channel:
-            call = stream.call(channel)
+            call = stream.open_xds_stream(channel)
             with suppress(asyncio.InvalidStateError):  # the call has failed, and reading says why
                 await call.write(DeltaDiscoveryRequest(initial_resource_versions=versions))
             async for response in call:
@@ -221,17 +221,17 @@ class Relay:
 
         Saving comes first because after a crash an older checkpoint could undo a policy.
         """
-        changed = dict(_unpacked(response.resources))
-        removed = [Key.parse(name) for name in response.removed_resources]
+        changed = dict(_unpack_resources(response.resources))
+        removed = [ResourceKey.parse(name) for name in response.removed_resources]
         if changed or removed or not self._saved:
             store = self._store | changed
             for key in removed:
                 store.pop(key, None)
-            await asyncio.to_thread(self._save, store)
+            await asyncio.to_thread(self._save_checkpoint, store)
             self._store = store
-            self._notify([*changed, *removed])
+            self._notify_sessions([*changed, *removed])
 
-    def _save(self, store: dict[Key, Resource]) -> None:
+    def _save_checkpoint(self, store: dict[ResourceKey, Resource]) -> None:
         whole = DeltaDiscoveryResponse()
         for key, each in store.items():
             whole.resources.add(name=str(key), version=each.version, resource=each.resource)
@@ -245,10 +245,10 @@ class Relay:
             with suppress(OSError):
                 self._checkpoint.unlink()
 
-    def _recall(self) -> dict[Key, Resource]:
+    def _load_checkpoint(self) -> dict[ResourceKey, Resource]:
         try:
             whole = DeltaDiscoveryResponse.FromString(self._checkpoint.read_bytes())
-            return dict(_unpacked(whole.resources))
+            return dict(_unpack_resources(whole.resources))
         except FileNotFoundError:
             return {}
         except (OSError, DecodeError, ValueError) as error:
@@ -256,11 +256,11 @@ class Relay:
             return {}
 
 
-def _unpacked(resources: Iterable[Resource]) -> Iterable[tuple[Key, Resource]]:
+def _unpack_resources(resources: Iterable[Resource]) -> Iterable[tuple[ResourceKey, Resource]]:
     """Yield (key, copy of the resource under its Envoy name) for each of Pilot's resources.
 
     Copies are made so that a resource does not keep its whole response in memory.
     """
     for each in resources:
-        key = Key.parse(each.name)
+        key = ResourceKey.parse(each.name)
         yield key, Resource(name=key.name, version=each.version, resource=each.resource)

@@ -17,7 +17,7 @@ ADS: Final = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": 
 has come."""
 
 
-class Key(NamedTuple):
+class ResourceKey(NamedTuple):
     """The key of an xDS resource; `pod` is the uid of the only pod that gets it, "" for all."""
 
     pod: str
@@ -38,17 +38,17 @@ class Key(NamedTuple):
         return cls(pod, ENVOY + kind, name)
 
 
-def typed(kind: str, **fields: Any) -> Json:
+def typed_config(kind: str, **fields: Any) -> Json:
     """Return the JSON of a protobuf Any for the Envoy extension type `kind`, with `fields`."""
     return {"@type": f"{ENVOY}extensions.{kind}", **fields}
 
 
 def extension(name: str, kind: str, **fields: Any) -> Json:
     """Return an Envoy extension, such as a filter, as its `name` and `typed_config`."""
-    return {"name": name, "typed_config": typed(kind, **fields)}
+    return {"name": name, "typed_config": typed_config(kind, **fields)}
 
 
-def address(ip: str, port: int) -> Json:
+def socket_address(ip: str, port: int) -> Json:
     """Return the JSON of an Envoy `socket_address` for a TCP `ip` and `port`."""
     return {"socket_address": {"address": ip, "port_value": port}}
 
@@ -56,7 +56,11 @@ def address(ip: str, port: int) -> Json:
 def protocol_options(**fields: Any) -> Json:
     """Return an Envoy cluster's `typed_extension_protocol_options` for upstream HTTP."""
     kind = "upstreams.http.v3.HttpProtocolOptions"
-    return {"typed_extension_protocol_options": {f"envoy.extensions.{kind}": typed(kind, **fields)}}
+    return {
+        "typed_extension_protocol_options": {
+            f"envoy.extensions.{kind}": typed_config(kind, **fields)
+        }
+    }
 
 
 def connection_manager(*filters: Json, **fields: Any) -> Json:

@@ -23,9 +23,9 @@ from wherry.wire.xds.discovery_pb2 import (
     Packed,
     Resource,
 )
-from wherry.xds.resource import CLUSTER, ENDPOINTS, INBOUND, LISTENER, ROUTES, SECRET, Key
+from wherry.xds.resource import CLUSTER, ENDPOINTS, INBOUND, LISTENER, ROUTES, SECRET, ResourceKey
 
-Store = Mapping[Key, Resource]
+Store = Mapping[ResourceKey, Resource]
 """The resources that a node has, each named as Envoy knows it."""
 _WILDCARD: Final = (CLUSTER, LISTENER)
 """The resource types that Envoy subscribes to as a whole; it asks for the others by name."""
@@ -41,12 +41,12 @@ class _Subscription:
     """The nonce of the last response, until Envoy accepts or refuses it."""
 
 
-def _empty(kind: str, name: str) -> Resource:
+def _empty_resource(kind: str, name: str) -> Resource:
     content = Packed(type_url=kind, value=Named(name=name).SerializeToString())
     return Resource(name=name, version="empty", resource=content)
 
 
-class Session:
+class DeltaSession:
     """The delta xDS session of the sidecar in the pod with uid `pod`.
 
     A session never sends resources that belong to another pod.
@@ -75,7 +75,7 @@ class Session:
         had = {} if kind in self._types else dict(request.initial_resource_versions)
         if kind in _WILDCARD and kind not in self._types:
             self._types[kind] = _Subscription(had, set(had))
-            self.notice(key for key in store if key.type == kind)
+            self.mark_changed(key for key in store if key.type == kind)
         one = self._types.setdefault(kind, _Subscription())
         if kind not in _WILDCARD:
             for name in request.resource_names_unsubscribe:
@@ -92,7 +92,7 @@ class Session:
         if request.HasField("error_detail") and request.response_nonce == self._policies != "":
             self._refused = True
 
-    def notice(self, keys: Iterable[Key]) -> None:
+    def mark_changed(self, keys: Iterable[ResourceKey]) -> None:
         """Mark the changed or removed resources `keys` for sending, if this Envoy subscribes."""
         for pod, kind, name in keys:
             one = self._types.get(kind)
@@ -101,31 +101,31 @@ class Session:
 
     def responses(self, store: Store) -> Iterator[DeltaDiscoveryResponse]:
         """Yield the xDS responses that may be sent now; none while Pilot does not know the pod."""
-        if Key(self._pod, LISTENER, INBOUND) not in store:
+        if ResourceKey(self._pod, LISTENER, INBOUND) not in store:
             return
         if self._refused:
             self._refused = False
-            yield self._response(ROUTES, [_empty(ROUTES, INBOUND)], [])
+            yield self._build_response(ROUTES, [_empty_resource(ROUTES, INBOUND)], [])
         for kind in (SECRET, CLUSTER, ENDPOINTS):
-            yield from self._changes(kind, store)
-        if self._waits(CLUSTER):
+            yield from self._change_responses(kind, store)
+        if self._awaits_ack(CLUSTER):
             return
         for kind in (LISTENER, ROUTES):
-            yield from self._changes(kind, store)
-        if self._unused and not self._waits(LISTENER) and not self._waits(ROUTES):
+            yield from self._change_responses(kind, store)
+        if self._unused and not self._awaits_ack(LISTENER) and not self._awaits_ack(ROUTES):
             names, self._unused = sorted(self._unused), set()
-            yield self._response(CLUSTER, [], names)
+            yield self._build_response(CLUSTER, [], names)
 
-    def _waits(self, kind: str) -> bool:
+    def _awaits_ack(self, kind: str) -> bool:
         return kind in self._types and bool(self._types[kind].unanswered)
 
-    def _changes(self, kind: str, store: Store) -> Iterator[DeltaDiscoveryResponse]:
+    def _change_responses(self, kind: str, store: Store) -> Iterator[DeltaDiscoveryResponse]:
         if (one := self._types.get(kind)) is None:
             return
         names, one.changed = sorted(one.changed), set()
         found, gone = [], []
         for name in names:
-            resource = self._find(kind, name, store)
+            resource = self._find_resource(kind, name, store)
             if resource is None:
                 gone += [name] if kind in _WILDCARD and one.versions.pop(name, "") else []
             elif resource.version != one.versions.get(name):
@@ -133,33 +133,35 @@ class Session:
                 found.append(resource)
         if kind == CLUSTER:
             self._unused = self._unused.union(gone).difference(each.name for each in found)
-            self._repeat_endpoints(each.name for each in found)
+            self._resend_endpoints(each.name for each in found)
             gone = []
         if kind == ROUTES:  # one by one: Envoy drops the rest of a response after a bad route
-            yield from map(self._routes, found)
+            yield from map(self._route_response, found)
         elif found or gone:
-            yield self._response(kind, found, gone)
+            yield self._build_response(kind, found, gone)
 
-    def _routes(self, resource: Resource) -> DeltaDiscoveryResponse:
-        response = self._response(ROUTES, [resource], [])
+    def _route_response(self, resource: Resource) -> DeltaDiscoveryResponse:
+        response = self._build_response(ROUTES, [resource], [])
         if resource.name == INBOUND:
             self._policies = response.nonce
         return response
 
-    def _find(self, kind: str, name: str, store: Store) -> Resource | None:
-        found = store.get(Key(self._pod, kind, name)) or store.get(Key("", kind, name))
+    def _find_resource(self, kind: str, name: str, store: Store) -> Resource | None:
+        found = store.get(ResourceKey(self._pod, kind, name)) or store.get(
+            ResourceKey("", kind, name)
+        )
         if found is None and kind in (ENDPOINTS, ROUTES):
             # Deleted since Envoy heard of it. Something that stayed warming would hold up all else.
-            return None if self._types[kind].versions[name] else _empty(kind, name)
+            return None if self._types[kind].versions[name] else _empty_resource(kind, name)
         return found
 
-    def _repeat_endpoints(self, clusters: Iterable[str]) -> None:
+    def _resend_endpoints(self, clusters: Iterable[str]) -> None:
         endpoints = self._types.get(ENDPOINTS, _Subscription())
         for name in endpoints.versions.keys() & clusters:
             endpoints.versions[name] = ""
             endpoints.changed.add(name)
 
-    def _response(
+    def _build_response(
         self, kind: str, resources: list[Resource], removed: list[str]
     ) -> DeltaDiscoveryResponse:
         self._nonce += 1

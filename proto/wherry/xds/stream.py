@@ -24,7 +24,7 @@ KEEPALIVE: Final = (
 machine has lost power."""
 
 
-def server(
+def create_xds_server(
     handler: Handler, *options: tuple[str, int], streams: int | None = None
 ) -> grpc.aio.Server:
     """Return a gRPC server for delta xDS, with no port yet and at most `streams` streams."""
@@ -38,7 +38,7 @@ def server(
     )
 
 
-def call(
+def open_xds_stream(
     channel: grpc.aio.Channel,
 ) -> "grpc.aio.StreamStreamCall[DeltaDiscoveryRequest, DeltaDiscoveryResponse]":
     """Open a bidirectional `DeltaAggregatedResources` xDS stream on `channel`."""

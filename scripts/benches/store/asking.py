@@ -11,7 +11,7 @@ from store.rig import Pair
 from wherry.store.kv import Put, Range, Store
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import Connection, Sockets
+from wherry.store.rpc.net import Connection, SocketNetwork
 
 VALUE = bytes(1024)
 KEYS = 1000
@@ -119,7 +119,7 @@ class Pipeline:
         self.answers += len(frames)
         self.ask(len(frames))
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         """The bench ends it itself."""
 
     def ask(self, count: int) -> None:
@@ -140,7 +140,7 @@ async def serializable_gets(report: Report, pair: Pair, seconds: float, rounds: 
     for _ in range(rounds):
         pipelines = [Pipeline(128) for _ in range(4)]
         for one in pipelines:
-            one.begin(await Sockets().dial(pair.processes.socket(pair.follower), one))
+            one.begin(await SocketNetwork().dial(pair.processes.socket(pair.follower), one))
         used, began = cpu_of([pid]), time.perf_counter()
         await asyncio.sleep(seconds)
         answers = sum(one.answers for one in pipelines)

@@ -16,7 +16,7 @@ from support.store.real.process import Processes, cluster
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 
 async def wait_for(condition: Callable[[], bool], *, within_s: float, what: str) -> None:
@@ -80,8 +80,8 @@ async def pair() -> AsyncIterator[Pair]:
     async with cluster(3) as processes, etcd_cluster() as peer:
         leader = await leader_of(processes)
         follower = next(name for name in processes.names if name != leader)
-        near = StoreClient([processes.socket(leader)], Sockets(), SystemRandom())
-        far = StoreClient([processes.socket(follower)], Sockets(), SystemRandom())
+        near = StoreClient([processes.socket(leader)], SocketNetwork(), SystemRandom())
+        far = StoreClient([processes.socket(follower)], SocketNetwork(), SystemRandom())
         endpoints = await peer.leader_first()
         etcd = EtcdStore(endpoints, SystemRandom())
         etcd_pids = [peer.processes[each].pid for each in endpoints]

@@ -21,7 +21,7 @@ from store.rig import Pair
 
 from wherry.store.kv import Put
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 WATCHERS = 200
 WRITES_PER_S = 500
@@ -79,7 +79,7 @@ class _Watcher:
                 stamp = float(bytes(frame.events[-1])[at + 1 : at + 19])
                 self._lags.append(now - stamp)
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         """The bench ends it."""
 
 
@@ -94,7 +94,7 @@ async def _watch(pipe: Pipe, endpoints: Sequence[str], start: int, *, timed: boo
     connections = []
     for endpoint in endpoints:
         watcher = _Watcher(seen, start, lags if timed else None)
-        connection = await Sockets().dial(endpoint, watcher)
+        connection = await SocketNetwork().dial(endpoint, watcher)
         connection.send(messages.encode(messages.Watch(1, b"/watch/", b"/watch0", start, 60.0)))
         connections.append(connection)
     pipe.send("watching")

@@ -55,7 +55,7 @@ PROTOBUF = Codec("protobuf", _PROTOBUF, f"{_PROTOBUF},application/json", encode)
 class Connection:
     """An open connection."""
 
-    def __init__(self, streams: client.Connection) -> None:
+    def __init__(self, streams: client.ClientConnection) -> None:
         self._streams = streams
 
     async def status(self, request: Request) -> int:
@@ -68,7 +68,7 @@ class Connection:
         """Return the answer's body; a failure ends the run."""
         return await (await self.begin(request)).read()
 
-    async def begin(self, request: Request) -> client.Answer:
+    async def begin(self, request: Request) -> client.ClientResponse:
         """Return an answer whose body is still to be read; a failure ends the run."""
         answer = await self._send(request)
         if answer.status >= 300:
@@ -76,8 +76,8 @@ class Connection:
             raise SystemExit(f"{request.method} {request.path}: {answer.status} {said!r}")
         return answer
 
-    async def _send(self, request: Request) -> client.Answer:
-        return await client.exchange(
+    async def _send(self, request: Request) -> client.ClientResponse:
+        return await client.send_request(
             self._streams, request.method, request.path, request.headers, request.body
         )
 
@@ -90,7 +90,7 @@ async def connected(port: int, tls: ssl.SSLContext, count: int) -> AsyncIterator
         for _ in range(count):
             reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
             stack.callback(writer.transport.abort)
-            connections.append(Connection(client.Connection(reader, writer)))
+            connections.append(Connection(client.ClientConnection(reader, writer)))
             await connections[-1].ask(JSON.request("GET", "/version"))
         yield connections
 
@@ -106,7 +106,7 @@ async def send_all(connections: Sequence[Connection], requests: Iterable[Request
     await asyncio.gather(*map(send, connections))
 
 
-async def until_seen(watch: client.Answer, mark: bytes, times: int) -> list[float]:
+async def until_seen(watch: client.ClientResponse, mark: bytes, times: int) -> list[float]:
     """Read a watch of either codec until it ends or `mark` has come so often; return when it came."""
     came: list[float] = []
     rest = b""

@@ -123,7 +123,7 @@ def wherry(directory: Path) -> Iterator[Master]:
 def kubernetes(directory: Path) -> Iterator[Master]:
     """Run etcd, kube-apiserver, kube-controller-manager and kube-scheduler."""
     pki = Pki(directory)
-    files = pki.files("apiserver")
+    files = pki.issue_tls_files("apiserver")
     with ExitStack() as stack:
         # Without this authority, the controller manager and the scheduler keep logging errors.
         flags = [f"--requestheader-client-ca-file={pki.front_proxy.ca}"]
@@ -131,7 +131,9 @@ def kubernetes(directory: Path) -> Iterator[Master]:
 
         def kubeconfig(name: str) -> Path:
             path = directory / f"{name}.kubeconfig"
-            path.write_text(pki.kubeconfig(server.port, pki.user(f"system:{name}", ()), "default"))
+            path.write_text(
+                pki.kubeconfig(server.port, pki.issue_user_entry(f"system:{name}", ()), "default")
+            )
             return path
 
         def start(name: str, *flags: str) -> int:

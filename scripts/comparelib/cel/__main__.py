@@ -74,7 +74,7 @@ def started(names: list[str], olds: dict[str, Object], source: Path | None) -> I
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-compare-")))
         pki = Pki(directory)
-        serving, admin = pki.files("apiserver"), pki.files("admin")
+        serving, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
         theirs = stack.enter_context(servers.kubernetes(directory, serving))
         ours = stack.enter_context(servers.wherry(directory, serving, source))
 

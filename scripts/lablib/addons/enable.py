@@ -47,12 +47,12 @@ def enable(layout: Layout, names: Sequence[str], steps: Steps) -> Layout:
         return layout
     for module in _modules(names):
         module.prepare(layout, steps)
-    found, masters = addons.find(names), layout.of(Role.MASTER)
+    found, masters = addons.find_addons(names), layout.of(Role.MASTER)
     layout = replace(layout, addons=tuple(each.name for each in found if each.has_process))
     state.write(layout, state.Phase.UP)
     with steps.step(f"add-ons: {', '.join(names)}"):
         for host in masters:
-            addons.write_manifests(components.machine(layout, host).manifests, found)
+            addons.write_manifests(components.machine(layout, host).manifests_directory, found)
         if layout.addons:  # the API servers serve the add-ons' metrics too
             for host in masters:
                 Processes(layout).stop(host, "apiserver")

@@ -87,11 +87,11 @@ def _status_of_masters(layout: Layout, host: Host) -> str:
 
     machine = components.machine(layout, host)
     cluster = ClusterFile(machine.masters)
-    found, cluster_id = asyncio.run(ask.ask_masters(machine.directory, host.name, cluster))
-    here = masters.Viewpoint(
+    found, cluster_id = asyncio.run(ask.probe_masters(machine.directory, host.name, cluster))
+    here = masters.LocalMaster(
         directory=str(machine.directory), name=host.name, cluster_id=cluster_id
     )
-    return "\n".join(row.text for row in masters.compare(found, here))
+    return "\n".join(row.text for row in masters.master_rows(found, here))
 
 
 def _restore_snapshot(layout: Layout, host: Host, scratch: Path) -> Path:

@@ -38,7 +38,7 @@ class Connection:
         self._port = port
         self._tls = tls
         self._timeout_s = timeout_s
-        self._open: client.Connection | None = None
+        self._open: client.ClientConnection | None = None
 
     async def request(
         self, method: str, path: str, body: Any = None, content_type: str = "application/json"
@@ -67,7 +67,7 @@ class Connection:
     async def _exchange(self, method: str, path: str, body: Any, content_type: str) -> Response:
         if self._open is None:
             streams = await asyncio.open_connection(self._host, self._port, ssl=self._tls)
-            self._open = client.Connection(*streams)
+            self._open = client.ClientConnection(*streams)
         data = b"" if body is None else orjson.dumps(body)
         headers = [
             ("Host", self._host),
@@ -75,7 +75,7 @@ class Connection:
             ("Content-Type", content_type),
             ("Content-Length", str(len(data))),
         ]
-        answer = await client.exchange(self._open, method, path, headers, data)
+        answer = await client.send_request(self._open, method, path, headers, data)
         whole = await answer.read()
         if not answer.keep_alive:
             self.close()

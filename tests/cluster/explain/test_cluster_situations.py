@@ -57,6 +57,6 @@ def test_each_cause_is_named_and_each_command_ends_it(
     world: tuple[World, bool], tmp_path: Path
 ) -> None:
     lab, is_agent = world
-    files = Pki(tmp_path).files("apiserver")
+    files = Pki(tmp_path).issue_tls_files("apiserver")
     situations = (*broken(files.cert.read_text() + files.key.read_text(), is_agent), *HEALTHY)
     play(lab, (*situations, *(ONLY_ON_AN_AGENT if is_agent else ())), patience_s=600)

@@ -300,17 +300,17 @@ def test_reading_only_what_is_new_gives_what_a_full_read_gives(play: Play) -> No
     async def scenario(bench: Bench) -> None:
         runtime, config = bench.runtime, bench.sandbox()
         empty, sandbox = RuntimePod(config.pod), await runtime.run_sandbox(config)
-        known = await runtime.pod_status_after(empty, [sandbox])
+        known = await runtime.pod_status_with_created(empty, [sandbox])
         assert known.sandbox.ip
         assert known == await runtime.pod_status(config.pod)
         container = await bench.container(sandbox, config)
         await runtime.start_container(container)
-        known = await runtime.pod_status_after(known, [container, "f" * 64])
+        known = await runtime.pod_status_with_created(known, [container, "f" * 64])
         assert [(c.id, c.sandbox_id) for c in known.containers] == [(container, sandbox)]
         assert known == await runtime.pod_status(config.pod)
         await runtime.stop_sandbox(sandbox)
         await runtime.remove_sandbox(sandbox)
-        assert await runtime.pod_status_after(empty, [sandbox]) == empty
+        assert await runtime.pod_status_with_created(empty, [sandbox]) == empty
 
     play(scenario)
 

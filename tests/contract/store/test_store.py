@@ -18,26 +18,26 @@ from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import (
     CompactedError,
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
     FutureRevisionError,
     KeyNotFoundError,
     LeaseNotFoundError,
-    Nested,
     NestedResult,
+    NestedTxn,
     Put,
     PutResult,
     Range,
     RangeResult,
     Store,
-    Target,
     TxnResult,
     prefix_end,
 )
 from wherry.store.memory import MemoryStore
 from wherry.store.mvcc.entry import LeaseExistsError
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 
 Body = Callable[[Store], Awaitable[None]]
 On = Callable[[Body], None]
@@ -152,7 +152,7 @@ async def changes(
 
 def test_create_only_if_absent(on: On) -> None:
     async def body(store: Store) -> None:
-        absent = [Compare(b"/a", Target.MOD, "=", 0)]
+        absent = [Compare(b"/a", CompareTarget.MOD, "=", 0)]
         first = await store.txn(absent, [Put(b"/a", b"1")], [Range(b"/a")])
         assert first.succeeded
         assert first.results == [PutResult(None)]
@@ -175,7 +175,9 @@ def test_create_only_if_absent(on: On) -> None:
 def test_update_and_delete_return_what_was_there(on: On) -> None:
     async def body(store: Store) -> None:
         one = await store.txn([], [Put(b"/a", b"1")])
-        two = await store.txn([Compare(b"/a", Target.MOD, "=", one.revision)], [Put(b"/a", b"2")])
+        two = await store.txn(
+            [Compare(b"/a", CompareTarget.MOD, "=", one.revision)], [Put(b"/a", b"2")]
+        )
         assert two.revision == one.revision + 1
         (put,) = two.results
         assert isinstance(put, PutResult)
@@ -195,15 +197,15 @@ def test_comparisons(on: On) -> None:
     async def body(store: Store) -> None:
         done = await store.txn([], [Put(b"/a", b"v")])
         rows: list[tuple[Compare, bool]] = [
-            (Compare(b"/a", Target.VALUE, "=", b"v"), True),
-            (Compare(b"/a", Target.VALUE, "!=", b"v"), False),
-            (Compare(b"/a", Target.VERSION, "=", 1), True),
-            (Compare(b"/a", Target.CREATE, "<", done.revision + 1), True),
-            (Compare(b"/a", Target.MOD, ">", done.revision), False),
-            (Compare(b"/a", Target.LEASE, "=", 0), True),
-            (Compare(b"/x", Target.VERSION, "=", 0), True),
-            (Compare(b"/x", Target.CREATE, "!=", 0), False),
-            (Compare(b"/x", Target.VALUE, "=", b""), False),
+            (Compare(b"/a", CompareTarget.VALUE, "=", b"v"), True),
+            (Compare(b"/a", CompareTarget.VALUE, "!=", b"v"), False),
+            (Compare(b"/a", CompareTarget.VERSION, "=", 1), True),
+            (Compare(b"/a", CompareTarget.CREATE, "<", done.revision + 1), True),
+            (Compare(b"/a", CompareTarget.MOD, ">", done.revision), False),
+            (Compare(b"/a", CompareTarget.LEASE, "=", 0), True),
+            (Compare(b"/x", CompareTarget.VERSION, "=", 0), True),
+            (Compare(b"/x", CompareTarget.CREATE, "!=", 0), False),
+            (Compare(b"/x", CompareTarget.VALUE, "=", b""), False),
         ]
         for compare, holds in rows:
             assert (await store.txn([compare], [])).succeeded is holds, compare
@@ -217,11 +219,11 @@ def test_comparisons_of_ranges(on: On) -> None:
             await store.txn([], [Put(key, b"v")])
         end = prefix_end(b"/r/")
         rows: list[tuple[Compare, bool]] = [
-            (Compare(b"/r/", Target.VALUE, "=", b"v", end), True),
-            (Compare(b"/r/", Target.VERSION, "=", 1, end), False),
-            (Compare(b"/r/", Target.VERSION, "=", 1, b"/r/b"), True),
-            (Compare(b"/s/", Target.CREATE, "=", 0, b"/s0"), True),
-            (Compare(b"/s/", Target.VALUE, "=", b"", b"/s0"), False),
+            (Compare(b"/r/", CompareTarget.VALUE, "=", b"v", end), True),
+            (Compare(b"/r/", CompareTarget.VERSION, "=", 1, end), False),
+            (Compare(b"/r/", CompareTarget.VERSION, "=", 1, b"/r/b"), True),
+            (Compare(b"/s/", CompareTarget.CREATE, "=", 0, b"/s0"), True),
+            (Compare(b"/s/", CompareTarget.VALUE, "=", b"", b"/s0"), False),
         ]
         for compare, holds in rows:
             assert (await store.txn([compare], [])).succeeded is holds, compare
@@ -232,8 +234,8 @@ def test_comparisons_of_ranges(on: On) -> None:
 def test_a_transaction_inside_of_one(on: On) -> None:
     async def body(store: Store) -> None:
         await store.txn([], [Put(b"/a", b"1")])
-        before = [Compare(b"/a", Target.VALUE, "=", b"1")]
-        nested = Nested(before, [Put(b"/n", b"then"), Range(b"/n")], [Put(b"/n", b"else")])
+        before = [Compare(b"/a", CompareTarget.VALUE, "=", b"1")]
+        nested = NestedTxn(before, [Put(b"/n", b"then"), Range(b"/n")], [Put(b"/n", b"else")])
         first = await store.txn([], [Put(b"/a", b"2"), nested])
         inner = first.results[1]
         assert isinstance(inner, NestedResult)
@@ -429,7 +431,7 @@ def test_many_at_once(on: On) -> None:
                     old = int(found.kvs[0].value) if found.kvs else 0
                     mod = found.kvs[0].mod_revision if found.kvs else 0
                     done = await store.txn(
-                        [Compare(b"/n", Target.MOD, "=", mod)],
+                        [Compare(b"/n", CompareTarget.MOD, "=", mod)],
                         [Put(b"/n", b"%d" % (old + 1)), Put(b"/by/%d" % number, b"%d" % old)],
                     )
                     if done.succeeded:
@@ -457,7 +459,7 @@ def test_a_range_larger_than_a_frame_is_read_and_its_deletion_is_watched(
             await store.txn([], [DeleteRange(key)])
         old = await store.range(Range(*span, limit=29, revision=full))
         assert (len(old.kvs), old.count, old.more) == (29, 30, True)
-        paged = [page async for page in pages(store.range, *span, full)]
+        paged = [page async for page in iter_pages(store.range, *span, full)]
         assert [kv.key for page in paged for kv in page.kvs] == list(values)
         assert [page.count for page in paged] == [30, 22, 14, 6]
         deleted = await changes(store, *span, full, len(values))
@@ -471,7 +473,7 @@ def test_a_range_larger_than_a_frame_is_read_and_its_deletion_is_watched(
 @pytest.mark.parametrize("count", [130, 2768])
 def test_transaction_beyond_etcds_max_txn_ops_is_atomic(on: On, count: int) -> None:
     keys = [b"/ports/%d" % number for number in range(count)]
-    absent = [Compare(key, Target.CREATE, "=", 0) for key in keys]
+    absent = [Compare(key, CompareTarget.CREATE, "=", 0) for key in keys]
     claim = (absent, [Put(key, b"new") for key in keys], [Range(key) for key in keys])
 
     async def body(store: Store) -> None:

@@ -17,13 +17,13 @@ from wherry.api import kinds, objects
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.informer import Informer
-from wherry.proxy.command import follow_switch
+from wherry.proxy.command import run_gateway_while_enabled
 
 async def main():
     api, rng = FakeApi(SystemClock()), random.Random(0)
     await api.create(kinds.SERVICE, b'{"metadata": {"name": "wherry-multicluster"}}', "default")
     services = Informer(api, kinds.SERVICE, objects.Service, rng=rng)
-    switch = follow_switch(services, "n", "", pathlib.Path(sys.argv[1]), api, SystemClock(), rng)
+    switch = run_gateway_while_enabled(services, "n", "", pathlib.Path(sys.argv[1]), api, SystemClock(), rng)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(switch), group.create_task(services.run())]
         await services.synced.wait()

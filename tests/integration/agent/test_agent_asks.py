@@ -118,8 +118,8 @@ def test_a_plugins_answer_is_kept_as_it_says(tmp_path: Path, key, duration, call
         tmp_path, 'echo "$(cat)" >> "$1"; echo "$ANSWER"', args=[f"{tmp_path}/asked"], env=env
     )
     for image in ("a.cloud.test/x:1", "a.cloud.test/x:2", "a.cloud.test/y", "b.cloud.test/x"):
-        assert [login.password for login in uvloop.run(plugin.logins(image))] == ["p"]
-    assert uvloop.run(plugin.logins("nginx")) == []
+        assert [login.password for login in uvloop.run(plugin.credentials_for(image))] == ["p"]
+    assert uvloop.run(plugin.credentials_for("nginx")) == []
     asked = (tmp_path / "asked").read_text().splitlines()
     assert (len(asked), json.loads(asked[0])["image"]) == (calls, "a.cloud.test/x")
 
@@ -130,7 +130,7 @@ def test_plugins_that_fail(tmp_path: Path) -> None:
         "echo {}": "is invalid",
     }.items():
         with pytest.raises(UnavailableError, match=why):
-            uvloop.run(provider(tmp_path, script).logins("a.cloud.test/x"))
+            uvloop.run(provider(tmp_path, script).credentials_for("a.cloud.test/x"))
     with pytest.raises(ConfigError, match="did not exist"):
         provider(tmp_path, "", name="other")
     with pytest.raises(ConfigError, match="tokenAttributes"):

@@ -46,7 +46,9 @@ def wanting(count: int, name: str = "c", **more: Any) -> dict[str, Any]:
 async def given(allocator: DeviceAllocator, made: Pod) -> list[str]:
     await allocator.prepare(made)
     every = (*made.spec.init_containers, *made.spec.containers)
-    return [edits.env["ZEROS"] for c in every if (edits := await allocator.edits(made, c))]
+    return [
+        edits.env["ZEROS"] for c in every if (edits := await allocator.container_edits(made, c))
+    ]
 
 
 def test_a_device_belongs_to_one_pod_also_after_a_restart(sockets: Path) -> None:

@@ -18,9 +18,9 @@ from support.objects.agent import pod, ready
 from support.objects.claims import DRIVER, uses
 from support.waiting import eventually
 from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.plugins.watcher import Plugin
+from wherry.agent.plugins.watcher import PluginInfo
 from wherry.agent.resources.dra.claims import ResourceClaims
-from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.resources.dra.drivers import DraDrivers
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import POD, RESOURCE_CLAIM
@@ -99,7 +99,7 @@ def test_containers_get_their_devices_and_the_last_pod_gives_them_back() -> None
     async def main(root: Path) -> None:
         api = FakeApi(SystemClock())
         runtime = HollowRuntime(SystemClock(), name="n1", pod_cidr="10.244.1.0/24")
-        drivers = Drivers(api, "n1")
+        drivers = DraDrivers(api, "n1")
         claims = ResourceClaims(root, api, drivers, runtime)
         await allocate(api, "ns", "a", "b")
         with pytest.raises(PrepareError, match="is not registered"):
@@ -107,13 +107,13 @@ def test_containers_get_their_devices_and_the_last_pod_gives_them_back() -> None
         await claims.release(PodRef("ns", "p", "a"))  # nothing holds its deletion back
 
         async with serving(root / "s") as driver:
-            await drivers.register(Plugin(DRIVER, str(root / "s"), (SERVICE,)))
+            await drivers.register(PluginInfo(DRIVER, str(root / "s"), (SERVICE,)))
             with pytest.raises(PrepareError, match="not allowed to use ResourceClaim gpu"):
                 await claims.prepare(stranger)
             await asyncio.gather(claims.prepare(a), claims.prepare(b))
 
             claims = ResourceClaims(root, FakeApi(SystemClock()), drivers, runtime)  # a restart
-            edits = [await claims.edits(a, each) for each in a.spec.containers]
+            edits = [await claims.container_edits(a, each) for each in a.spec.containers]
             x, y = "example.com/gpu=x", "example.com/gpu=y"
             assert [each and each.cdi_devices for each in edits] == [(x, y), (y,), None]
             await claims.release(PodRef("ns", "p", "a"))

@@ -18,12 +18,12 @@ from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME
 from wherry.api.objects.storage import PROVISIONED_BY
-from wherry.api.volumes.claim_hold import NEXT, Next, annotated
+from wherry.api.volumes.claim_hold import NEXT, Next, annotation_patch
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.interactive.volume_stream import UPGRADE, Batch, Channel, Done
 from wherry.http import HttpServer, Reply, Request, Tunnel, Upgrade
-from wherry.http.client import Connection, exchange
+from wherry.http.client import ClientConnection, send_request
 from wherry.pki.tls import client_context, server_context
 from wherry.system.file_tree import TreeReader
 
@@ -50,17 +50,17 @@ class Nodes:
         return server.port
 
     async def announce(self, node: str) -> None:
-        patch = annotated(NEXT, Next("one", node))
+        patch = annotation_patch(NEXT, Next("one", node))
         await self.api.patch(PERSISTENT_VOLUME, "v", orjson.dumps(patch))
 
     async def fetch(self, source_port: int) -> Done:
         """Ask n2 to fetch the volume from n1."""
         admin = client_context(self.pki.files("admin", ("system:masters",)), check_hostname=False)
         port = await self.serve("n2", None)
-        connection = Connection(*await asyncio.open_connection("127.0.0.1", port, ssl=admin))
+        connection = ClientConnection(*await asyncio.open_connection("127.0.0.1", port, ssl=admin))
         try:
             target = f"/volumes/v?action=fetch&id=one&node=n1&host=127.0.0.1&port={source_port}"
-            await exchange(connection, "POST", target, [("Host", "n2"), *UPGRADE.items()])
+            await send_request(connection, "POST", target, [("Host", "n2"), *UPGRADE.items()])
             return await Channel.over(connection).done()
         finally:
             connection.writer.transport.abort()

@@ -55,7 +55,7 @@ def wherry(*arguments):
 
 
 def health(cluster, path):
-    port = lock.holder(cluster.directory).health_ports["addon-alerts"]
+    port = lock.current_holder(cluster.directory).health_ports["addon-alerts"]
     with urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as answer:
         return answer.read().decode()
 

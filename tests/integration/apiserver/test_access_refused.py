@@ -21,7 +21,7 @@ from support.apiserver.oidc_provider import Provider
 from support.apiserver.world import Running, running_apiserver
 from support.pki.certificates import TestPki
 from wherry.agent.node.static.manifest import static_pod
-from wherry.agent.node.static.mirror import mirror_of
+from wherry.agent.node.static.mirror import build_mirror_pod
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
@@ -44,12 +44,12 @@ from wherry.api.kinds import (
 from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
-from wherry.apiserver.serving.access_flags import AccessFlags, set_up
+from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.verbs import User
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.http import HttpServer
-from wherry.http.client import Connection, exchange
+from wherry.http.client import ClientConnection, send_request
 from wherry.http.message import Request, Response
 from wherry.pki.certificates import create_key, create_signing_key
 from wherry.pki.node import API_CLIENT, SIGNER
@@ -375,8 +375,10 @@ class Client:
         methods = {"list": "GET", "create": "POST", "deletecollection": "DELETE"}
         method = methods.get(row.verb, row.verb.upper())
         port = self._running.server.http.port
-        connection = Connection(*await asyncio.open_connection("127.0.0.1", port, ssl=context))
-        answer = await exchange(
+        connection = ClientConnection(
+            *await asyncio.open_connection("127.0.0.1", port, ssl=context)
+        )
+        answer = await send_request(
             connection, method, path, [h for h in headers.items() if h[1]], body
         )
         raw = await answer.read()
@@ -435,7 +437,7 @@ async def cluster(directory: Path, door: str) -> AsyncIterator[tuple[Client, Pro
             oidc_ca_file=pki.ca,
             oidc_username_prefix="-",
         )
-        gate = set_up(flags, registry, store, ca_file=pki.ca, clock=clock, rng=Random(1))
+        gate = build_access_gate(flags, registry, store, ca_file=pki.ca, clock=clock, rng=Random(1))
         stack.callback(tasks.create_task(gate.run()).cancel)
         return gate
 
@@ -489,7 +491,7 @@ async def mirror_pods(client: Client) -> None:
         ),
         (uid, {}, OK),
     ):
-        sent = mirror_of(static, owner)
+        sent = build_mirror_pod(static, owner)
         sent["spec"] |= more
         await client.check(Try(N1, "create", POD, "", refusal, sent))
 

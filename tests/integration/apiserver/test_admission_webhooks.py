@@ -38,10 +38,10 @@ from wherry.api.kinds import VALIDATING_WEBHOOK_CONFIGURATION as VALIDATING
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.clock import SystemClock
-from wherry.http.client import Connection, exchange
+from wherry.http.client import ClientConnection, send_request
 from wherry.http.message import Request, Response
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.tls import client_context
@@ -70,7 +70,7 @@ class Cluster:
         clock = SystemClock()
         self.store = MemoryStore(clock)
         self.registry = Registry(self.store, clock=clock, rng=Random(1))
-        verbs: Any = Versions(self.registry, clock=clock)
+        verbs: Any = VersionConvertingVerbs(self.registry, clock=clock)
         verbs.catalogue = self.registry.catalogue  # LocalApi finds aggregated kinds by it
         self.api = LocalApi(verbs, ADMIN)
         self.bundle, self.port = bundle, 0
@@ -254,7 +254,7 @@ async def test_a_custom_resource_is_converted_and_pruned_after_a_mutation(c: Clu
         )
 
     async def served() -> object:
-        return c.registry.catalogue.at(kind.group, kind.version, kind.plural)
+        return c.registry.catalogue.find_by_plural(kind.group, kind.version, kind.plural)
 
     await eventually(served)
     c.api = LocalApi(c.registry, ADMIN)
@@ -283,8 +283,11 @@ def test_attach_and_proxy_are_admitted_at_the_rest_listener(tmp_path: Path) -> N
                 "127.0.0.1", port, ssl=client_context(running.admin)
             )
             for part, admitted in (("attach", True), ("proxy/x", True), ("log", False)):
-                answer = await exchange(
-                    Connection(*streams), "GET", POD.path("default", "p", part), [("Host", "a")]
+                answer = await send_request(
+                    ClientConnection(*streams),
+                    "GET",
+                    POD.path("default", "p", part),
+                    [("Host", "a")],
                 )
                 assert (b"failed calling webhook" in await answer.read()) == admitted
             streams[1].close()
@@ -428,7 +431,7 @@ async def test_a_webhook_may_create_in_a_namespace_with_a_quota(c: Cluster) -> N
 async def test_a_broken_configuration_of_an_old_release_can_be_removed(c: Cluster) -> None:
     head = {"metadata": {"name": "a", "uid": "1"}, "apiVersion": VALIDATING.api_version}
     stored = encode({**head, "kind": VALIDATING.kind, "webhooks": [{}, {"rules": rule("*/*")}]})
-    await c.store.txn((), [Put(BUILT_IN[VALIDATING].key("", "a"), stored)])
+    await c.store.txn((), [Put(BUILT_IN[VALIDATING].storage_key("", "a"), stored)])
     await c.api.list(VALIDATING)
     with pytest.raises(InternalError, match="failed calling webhook"):
         await c.create()
@@ -440,7 +443,7 @@ async def test_a_broken_configuration_of_an_old_release_can_be_removed(c: Cluste
 @story
 async def test_a_pod_is_called_through_its_agent_on_one_connection(c: Cluster) -> None:
     agent = Agent()
-    c.registry.outbound.use_agents(agent)
+    c.registry.outbound.set_agent_dialer(agent)
     await serve_as_pod(c.api, c.port)
     config = {"service": SERVICE | {"path": "/a"}, "caBundle": c.bundle}
     await c.hook(VALIDATING, "a", {}, clientConfig=config)
@@ -455,7 +458,7 @@ async def test_a_pod_is_called_through_its_agent_on_one_connection(c: Cluster) -
 @story
 async def test_a_replica_on_another_node_is_called_while_an_agent_restarts(c: Cluster) -> None:
     agent = Agent()
-    c.registry.outbound.use_agents(agent)
+    c.registry.outbound.set_agent_dialer(agent)
     for name in ("extension", "replica"):
         await serve_as_pod(c.api, c.port, name)
     config = {"service": SERVICE | {"path": "/a"}, "caBundle": c.bundle}

@@ -40,7 +40,7 @@ from wherry.api.kinds import API_SERVICE, Kind
 from wherry.apiserver.aggregation.front_proxy import (
     CONFIG_MAP,
     FrontProxyFlags,
-    merged,
+    merge_config_map_entries,
     user_headers,
 )
 from wherry.apiserver.registry.config import RegistryConfig
@@ -50,8 +50,8 @@ from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.http.client import Answer, Connection, exchange
-from wherry.http.message import Reply, Request, Response, Stream
+from wherry.http.client import ClientConnection, ClientResponse, send_request
+from wherry.http.message import Reply, Request, Response, StreamingResponse
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.pki.certificates import identity
@@ -117,12 +117,14 @@ class Cluster:
 
         await eventually(reached)
 
-    async def open(self, target: str, *headers: tuple[str, str], body: bytes = b"") -> Answer:
+    async def open(
+        self, target: str, *headers: tuple[str, str], body: bytes = b""
+    ) -> ClientResponse:
         tls = ssl.create_default_context(cafile=self.running.pki.ca)
         streams = await asyncio.open_connection("127.0.0.1", self.running.server.http.port, ssl=tls)
         head = [("Host", "a"), ("Authorization", "Bearer t"), ("Content-Length", str(len(body)))]
-        return await exchange(
-            Connection(*streams), "POST" if body else "GET", target, [*head, *headers], body
+        return await send_request(
+            ClientConnection(*streams), "POST" if body else "GET", target, [*head, *headers], body
         )
 
     async def ask(
@@ -199,7 +201,7 @@ async def test_requests_are_forwarded_in_the_name_of_their_user(c: Cluster) -> N
         yield b"first\n"
         await asyncio.Event().wait()
 
-    c.reply = Stream(events())
+    c.reply = StreamingResponse(events())
     watch = (await c.open(f"{FLUNDERS}?watch=1")).body()
     assert await anext(watch) == b"first\n"
     await watch.aclose()
@@ -415,25 +417,27 @@ async def test_an_unavailable_api_holds_up_namespaces_and_nothing_else(c: Cluste
 def test_masters_add_their_authorities_and_drop_expired_ones(tmp_path: Path) -> None:
     key, now_s = "requestheader-client-ca-file", SystemClock().now()
     old, one, two = (
-        master_flags(tmp_path / name, at).published("")
+        master_flags(tmp_path / name, at).config_map_entries("")
         for name, at in (("old", 1e6), ("one", now_s), ("two", now_s))
     )
-    data = merged(merged(old | {"requestheader-group-headers": "{"}, one, now_s), two, now_s)
+    data = merge_config_map_entries(
+        merge_config_map_entries(old | {"requestheader-group-headers": "{"}, one, now_s), two, now_s
+    )
     assert data == one | {key: one[key] + two[key]}
-    assert merged(data, one, now_s) == data
+    assert merge_config_map_entries(data, one, now_s) == data
 
 
 def test_a_master_keeps_its_certificate_and_replaces_a_broken_one(tmp_path: Path) -> None:
-    first = master_flags(tmp_path, 1e9).published("")
-    assert master_flags(tmp_path, 1.1e9).published("") == first
+    first = master_flags(tmp_path, 1e9).config_map_entries("")
+    assert master_flags(tmp_path, 1.1e9).config_map_entries("") == first
     (tmp_path / "front-proxy-client.key").unlink()
     flags = master_flags(tmp_path, 1e9)
-    assert flags.identity() is not None
-    assert flags.published("") != first
+    assert flags.client_certificate_paths() is not None
+    assert flags.config_map_entries("") != first
     with pytest.raises(ConfigError, match="share a certificate"):
-        flags.published((tmp_path / "front-proxy-ca.crt").read_text())
+        flags.config_map_entries((tmp_path / "front-proxy-ca.crt").read_text())
     with pytest.raises(ConfigError, match="give all of"):
-        FrontProxyFlags(proxy_client_key_file=tmp_path).identity()
+        FrontProxyFlags(proxy_client_key_file=tmp_path).client_certificate_paths()
 
 
 @pytest.mark.parametrize("group", [" system:masters", "a\r\nX-Remote-Group: system:masters"])

@@ -21,7 +21,7 @@ from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.objects import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
-from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.access import AccessGate
 from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
@@ -31,7 +31,7 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.pki.trust import Authorities
+from wherry.pki.trust import ClientCaBundle
 from wherry.store.memory import MemoryStore
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
@@ -96,11 +96,11 @@ async def world(tmp_path: Path, also: bytes) -> AsyncIterator[World]:
     pki.ca.write_bytes(pki.ca.read_bytes() + also)
     made: list[Authenticator] = []
 
-    def access(registry: Registry) -> Access:
+    def access(registry: Registry) -> AccessGate:
         static = read_token_file('secret,ann,u1,"system:masters"\n')
-        authorities = Authorities(pki.ca.read_bytes())
+        authorities = ClientCaBundle(pki.ca.read_bytes())
         made.append(Authenticator(registry, clock=clock, static=static, authorities=authorities))
-        return Access(made[0], registry.authorizer)
+        return AccessGate(made[0], registry.authorizer)
 
     store = MemoryStore(clock)
     async with running_apiserver(pki, store=store, clock=clock, access=access) as running:
@@ -265,14 +265,14 @@ def test_an_authority_that_is_taken_out_of_its_file(tmp_path: Path) -> None:
             for rest in rests:
                 assert (await rest.ask(MAPS))[0] == 200
             assert await code_of(cluster.List(LIST)) is grpc.StatusCode.OK
-            w.who.trust(Authorities(other + ours))
+            w.who.set_trusted_cas(ClientCaBundle(other + ours))
             assert (await rests[0].ask(MAPS))[0] == 200
             assert await code_of(cluster.List(LIST)) is grpc.StatusCode.OK
-            w.who.trust(Authorities(other))
+            w.who.set_trusted_cas(ClientCaBundle(other))
             assert (await rests[0].ask(MAPS))[0] == 401
             assert await rests[0].ended()
             assert await code_of(cluster.List(LIST)) is grpc.StatusCode.UNAUTHENTICATED
-            w.who.trust(Authorities(ours))
+            w.who.set_trusted_cas(ClientCaBundle(ours))
             assert (await rests[1].ask(MAPS))[0] == 200
             assert await code_of(cluster.List(LIST)) is grpc.StatusCode.OK
         for rest in rests:
@@ -302,7 +302,7 @@ def test_a_certificate_may_come_with_that_of_its_issuer(tmp_path: Path) -> None:
                     if believed
                     else grpc.StatusCode.UNAUTHENTICATED
                 )
-                w.who.trust(Authorities(w.pki._ca.certificate))
+                w.who.set_trusted_cas(ClientCaBundle(w.pki._ca.certificate))
 
     in_world(tmp_path, story, also=root.pem)
 

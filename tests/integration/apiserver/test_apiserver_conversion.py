@@ -86,7 +86,7 @@ def test_conversion_by_a_webhook(tmp_path: Path) -> None:
             )
             api = LocalApi(running.registry, ADMIN)
             await api.create(CRD, orjson.dumps(crd))
-            while running.registry.catalogue.find(V1.api_version, V1.kind) is None:
+            while running.registry.catalogue.find_by_api_kind(V1.api_version, V1.kind) is None:
                 await asyncio.sleep(0.01)
             await story(api, webhook)
             serving.cancel()

@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream
-from wherry.http.connection import Connection
-from wherry.http.message import Peer
+from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse
+from wherry.http.connection import ServerConnection
+from wherry.http.message import RemoteClient
 from wherry.http.parser import RequestParser
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -55,7 +55,9 @@ class World:
         )
 
     async def handle(self, request: Request) -> Reply:
-        return Stream(self.events()) if request.target == "/watch" else Response(body=b"{}")
+        return (
+            StreamingResponse(self.events()) if request.target == "/watch" else Response(body=b"{}")
+        )
 
     async def events(self) -> AsyncGenerator[bytes, None]:
         yield b"{}\n"
@@ -156,7 +158,7 @@ def test_a_lost_connection_is_freed_without_waiting_for_a_collection() -> None:
                 await asyncio.sleep(0.05)
 
     def alive() -> int:
-        kept = (Connection, RequestParser, Peer)
+        kept = (ServerConnection, RequestParser, RemoteClient)
         # Not isinstance, which asks a weak proxy what it stands for: that may be gone.
         return sum(type(thing) in kept for thing in gc.get_objects())
 

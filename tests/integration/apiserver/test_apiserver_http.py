@@ -17,7 +17,7 @@ from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
+from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
 from wherry.pki.certificates import identity
 from wherry.pki.tls import client_context, server_context
 
@@ -43,7 +43,7 @@ class World:
     async def handle(self, request: Request) -> Reply:
         self.asked += 1
         if request.target == "/flood":
-            return Stream(self.flood())
+            return StreamingResponse(self.flood())
         if request.target == "/hang":
             await asyncio.sleep(3600)
         if request.target.startswith("/bytes/"):

@@ -271,7 +271,9 @@ V5_EXEC = (
     f"GET {PODS}/p/exec?command=x&stdin=1&stdout=1 HTTP/1.1\r\nHost: a\r\n{WEBSOCKET}"
     "Sec-WebSocket-Protocol: v5.channel.k8s.io\r\n\r\n"
 )
-ACCEPTED = SWITCH + b"".join(spdy.Codec().accept(stream).encode() for stream in (1, 3, 5))
+ACCEPTED = SWITCH + b"".join(
+    spdy.Codec().accept_stream_frame(stream).encode() for stream in (1, 3, 5)
+)
 
 
 def test_v5_passes_on_no_ping_which_would_cost_a_slow_client_its_last_output(tmp_path, monkeypatch):
@@ -281,7 +283,7 @@ def test_v5_passes_on_no_ping_which_would_cost_a_slow_client_its_last_output(tmp
         reader, writer = await w.send(V5_EXEC)
         await reader.readuntil(b"\x82\x01\x01")
         writer.write(b"\x89\x80\0\0\0\0" + b"\x82\x84\0\0\0\0\0end")
-        frames = spdy.Codec().frames(await w.agent.reader.readuntil(b"end"))
+        frames = spdy.Codec().parse_frames(await w.agent.reader.readuntil(b"end"))
         assert [frame.word for frame in frames] == [spdy.SYN_STREAM] * 3 + [3]
         writer.transport.abort()
 

@@ -24,7 +24,7 @@ from support.pki.certificates import TestPki
 from support.programs import missing
 from support.waiting import until
 from wherry.api.errors import UnavailableError
-from wherry.apiserver.access.authentication.oidc import fetch
+from wherry.apiserver.access.authentication.oidc import fetch_https
 from wherry.http.message import Response
 
 HEAD = b'"apiVersion":"admission.k8s.io/v1","kind":"AdmissionReview"'
@@ -266,6 +266,6 @@ def test_redirects_end_and_stay_encrypted(tmp_path, location: str, why: str) -> 
 
         async with serving(redirect, tls) as port:
             with pytest.raises((UnavailableError, ValueError), match=why):
-                await fetch(client, f"https://127.0.0.1:{port}/")
+                await fetch_https(client, f"https://127.0.0.1:{port}/")
 
     asyncio.run(main())

@@ -19,7 +19,7 @@ from wherry.api.errors import (
     TooLargeError,
 )
 from wherry.api.kinds import CONFIG_MAP, DEPLOYMENT, POD
-from wherry.apiserver.grpc.message import batches
+from wherry.apiserver.grpc.message import split_into_batches
 from wherry.apiserver.grpc.service import ClusterService
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -195,10 +195,10 @@ def test_lists_ask_for_no_more_than_a_url_holds(pki: TestPki) -> None:
 
 def test_a_watcher_that_does_not_read_costs_one_message_not_all() -> None:
     events = [WatchEvent(EventType.MODIFIED, b"x" * 100_000, n) for n in range(1000)]
-    cut = batches(events)
+    cut = split_into_batches(events)
     assert len(next(cut).events) == 1
     assert sum(len(batch.events) for batch in cut) == 999
-    assert list(batches([])) == []
+    assert list(split_into_batches([])) == []
 
 
 def test_writes_of_a_batch_are_counted_one_by_one(pki: TestPki) -> None:
@@ -255,7 +255,7 @@ def test_a_draining_server_finishes_what_it_has_read_of_a_batch_and_ends_it(pki:
 def test_a_watcher_that_vanishes_during_a_write_is_no_bug(pki, caplog, monkeypatch) -> None:
     """gRPC either cancels the handler or fails its write, whichever it notices first."""
     failing = AsyncMock(side_effect=grpc.aio.InternalError("execute_batch"))
-    monkeypatch.setattr(ClusterService, "_stream", failing)
+    monkeypatch.setattr(ClusterService, "_stream_replies", failing)
 
     async def main() -> None:
         async with doors(pki) as [door], secure_channel(pki, door) as channel:

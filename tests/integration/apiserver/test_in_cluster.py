@@ -19,7 +19,7 @@ from support.agent.node_storage import node_storage
 from support.clusters.hollow import HollowCluster
 from support.waiting import until
 from wherry.agent.pod.checkpoint import DiskCheckpoint
-from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.host import LinuxPodHost
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
@@ -42,7 +42,7 @@ MOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 class PlainDirectories:
     """No tmpfs, which would need root."""
 
-    def tmpfs(self, path: Path, size_bytes: int = 0) -> None:
+    def mount_tmpfs(self, path: Path, size_bytes: int = 0) -> None:
         path.mkdir(parents=True, exist_ok=True)
 
     def unmount(self, path: Path) -> None:
@@ -86,7 +86,7 @@ async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
     mounter = PlainDirectories()
     volumes = node_storage(root, mounter, api).volumes
     references = ReferenceCache(api, DiskCheckpoint(root, mounter), rng, lambda uid: None)
-    settings = PodSettings(log_root=str(root / "logs"))
+    settings = NodePodSettings(log_root=str(root / "logs"))
     tokens = TokenSource(api, clock)
     host = LinuxPodHost(
         volumes,
@@ -104,7 +104,7 @@ async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
         async with asyncio.timeout(60):
             await asyncio.sleep(0)  # the watches' owner begins
             await host.prepare(pod, ("127.0.0.1",))
-            given = await host.container(pod, pod.spec.containers[0], 0, ("127.0.0.1",))
+            given = await host.prepare_container(pod, pod.spec.containers[0], 0, ("127.0.0.1",))
     finally:
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):

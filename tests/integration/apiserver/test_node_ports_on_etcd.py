@@ -22,7 +22,7 @@ from support.store.real.etcd_of_page import etcd_of_page
 from support.waiting import until
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import NAMESPACE, SERVICE
-from wherry.apiserver.registry.allocator import PORT_PREFIX, held
+from wherry.apiserver.registry.allocator import PORT_PREFIX, allocated_ips_and_ports
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import User
 from wherry.store.kv import Range, prefix_end
@@ -130,7 +130,11 @@ def test_no_node_port_is_shared_or_leaked_beside_the_last_release_under_kills(tm
                 answers["end"] = 1
         for writer in writers:
             writer.result()
-        ports = [port for each in cluster.ask(SERVICES)[1]["items"] for port in held(each)[1]]
+        ports = [
+            port
+            for each in cluster.ask(SERVICES)[1]["items"]
+            for port in allocated_ips_and_ports(each)[1]
+        ]
         keys = etcd.shell(f"etcdctl get --prefix --keys-only {PORT_PREFIX.decode()}").split()
     print(answers)
     assert sorted(ports) == sorted(int(key.rpartition("/")[2]) for key in keys)

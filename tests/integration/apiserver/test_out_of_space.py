@@ -25,14 +25,14 @@ from wherry.apiserver.refusal import StoreDiskError
 from wherry.apiserver.registry.compaction import Compactor
 from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
 from wherry.client.grpc_api import GrpcApi
-from wherry.process.health import fetch, problems
+from wherry.process.health import fetch, fetch_problems
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put
 from wherry.store.quota.space import ESSENTIAL
-from wherry.store.quota.upkeep import Upkeep
-from wherry.store.raft.disk import Directory
+from wherry.store.quota.upkeep import MemberUpkeep
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.tools.inspection import inspect
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
@@ -58,7 +58,9 @@ def create(cluster: HollowCluster, path: str, name: str, **more: Any) -> tuple[i
 
 
 def reported(cluster: HollowCluster, process: str) -> str:
-    return " ".join((asyncio.run(problems(cluster.ports[f"{process}-health"])) or {}).values())
+    return " ".join(
+        (asyncio.run(fetch_problems(cluster.ports[f"{process}-health"])) or {}).values()
+    )
 
 
 async def create_by_grpc(cluster: HollowCluster) -> None:
@@ -136,15 +138,17 @@ def test_a_store_starts_on_a_disk_without_a_free_byte(tmp_path: Path) -> None:
 @mounts
 def test_a_store_that_is_away_on_a_read_only_disk_is_explained(tmp_path: Path) -> None:
     async def main(disk: Path) -> None:
-        client = StoreClient([f"unix://{disk}/store.sock"], Sockets(), Random(1), timeout_s=0.05)
+        client = StoreClient(
+            [f"unix://{disk}/store.sock"], SocketNetwork(), Random(1), timeout_s=0.05
+        )
         monitor = SpaceMonitor(client, disk)
-        assert monitor.problem() is None
+        assert monitor.why_writes_refused() is None
         sh("mount", "-o", "remount,ro", str(disk))
         with pytest.raises(StoreDiskError, match=r"is read-only.*mount it read-write"):
             await MonitoredStore(client, monitor).txn([], [Put(b"/a", b"1")])
         with pytest.raises(ServiceUnavailableError, match="is read-only"):
             await MonitoredStore(client, monitor).lease_grant(15)
-        assert "read-only" in (monitor.problem() or "")
+        assert "read-only" in (monitor.why_writes_refused() or "")
         await client.close()
 
     with small_memory_disk(tmp_path / "disk", "1m") as disk:
@@ -168,14 +172,14 @@ def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
 
             await alarm("ACTIVATE")
             probing = asyncio.ensure_future(monitor.run())
-            while not monitor.own_problem():
+            while not monitor.health_problem():
                 await asyncio.sleep(0.01)
             for write in (store.txn([], [Put(b"/a", b"1")]), store.lease_grant(15)):
                 with pytest.raises(InsufficientStorageError, match="etcdctl alarm disarm"):
                     await write
             compacting = asyncio.ensure_future(Compactor(store, interval_s=0).run())
             await alarm("DEACTIVATE")
-            while monitor.problem():
+            while monitor.why_writes_refused():
                 await asyncio.sleep(0.01)
             assert probing.cancel()
             assert compacting.cancel(), "a refusal does not end the compactor"
@@ -190,7 +194,7 @@ def test_the_quota_starts_at_twice_the_data_that_was_found_and_stays(tmp_path: P
         """Run a member with 100 MiB of memory on `world`'s disk; return its quota."""
         replica = world.start("m1")
         client = world.client("m1")
-        upkeep = Upkeep(replica, disk, 0, 100 << 20)
+        upkeep = MemberUpkeep(replica, disk, 0, 100 << 20)
         running = asyncio.ensure_future(upkeep.run())
         await asyncio.sleep(5)
         for _ in range(add_mib):
@@ -207,7 +211,7 @@ def test_the_quota_starts_at_twice_the_data_that_was_found_and_stays(tmp_path: P
         assert [await start(world, 5), await start(world, 0)] == [80, 80]
         await world.stop()
 
-    with contextlib.closing(Directory(tmp_path)) as disk:
+    with contextlib.closing(DirectoryDisk(tmp_path)) as disk:
         virtual_loop.run(main())
 
 
@@ -219,7 +223,7 @@ def test_a_store_reports_its_quota_and_refuses_a_log_that_lost_its_end() -> None
                 await client.txn([], [Put(b"/%d" % number, bytes([1]) * 9_500)])
             await client.close()
             async with asyncio.timeout(60):
-                while "above 80%" not in (await problems(health) or {}).get("quota", ""):
+                while "above 80%" not in (await fetch_problems(health) or {}).get("quota", ""):
                     await asyncio.sleep(0.05)
                 while (metrics := await fetch(health, "/metrics")) is None:
                     await asyncio.sleep(0.05)

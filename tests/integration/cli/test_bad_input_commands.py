@@ -14,8 +14,8 @@ from support.pki.certificates import TestPki
 from support.waiting import until
 from wherry.cli.about.commands import SUBCOMMANDS
 from wherry.client.clock import SystemClock
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
 
 WITH_CONFIG = sorted(
     set(SUBCOMMANDS)
@@ -52,8 +52,8 @@ def refusal(done: subprocess.CompletedProcess[str]) -> str:
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory that `wherry init` has filled."""
     path = tmp_path_factory.mktemp("init")
-    here = (Host("m", "127.0.0.1"),)
-    initialise(Cluster(path, here, here), now_s=SystemClock().now())
+    here = (ClusterHost("m", "127.0.0.1"),)
+    initialise_cluster(ClusterInitOptions(path, here, here), now_s=SystemClock().now())
     return path
 
 

@@ -11,15 +11,15 @@ from click.testing import CliRunner
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.apiserver.world import running_apiserver
 from support.pki.certificates import TestPki
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import TransformingStore
 from wherry.cli.main import wherry
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, format_cluster
 from wherry.machine.plan import ports_from
 from wherry.store.kv import Put
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 HIDDEN = b"dGhlIHBhc3N3b3Jk"
 SECRET = (
@@ -46,7 +46,7 @@ def test_it_says_done_only_when_no_file_holds_the_value(tmp_path: Path) -> None:
 
     def operator(grpc_port: int) -> None:
         flags = {"ports-from": grpc_port - ports_from(0)["grpc"]}
-        cluster = ClusterFile((Host("m", "127.0.0.1"),), flags)
+        cluster = ClusterFile((ClusterHost("m", "127.0.0.1"),), flags)
         (tmp_path / FILE_NAME).write_bytes(format_cluster(cluster))
         saved = CliRunner().invoke(
             wherry, ["store", "snapshot", "save", str(backup), f"--socket={socket}"]
@@ -63,12 +63,12 @@ def test_it_says_done_only_when_no_file_holds_the_value(tmp_path: Path) -> None:
         assert 'every Secret with the aesgcm key "k"' in said
 
     async def story() -> None:
-        store = StoreClient([f"unix://{socket}"], Sockets(), Random(1), timeout_s=120)
+        store = StoreClient([f"unix://{socket}"], SocketNetwork(), Random(1), timeout_s=120)
         space = b'{"metadata":{"name":"a"},"apiVersion":"v1","kind":"Namespace"}'
         await store.txn(
             (), [Put(b"/registry/namespaces/a", space), Put(b"/registry/secrets/a/s", SECRET)]
         )
-        encrypting = TransformingStore(store, Encryption(config))
+        encrypting = TransformingStore(store, EncryptionPolicy(config))
         async with running_apiserver(TestPki(tmp_path / "pki"), store=encrypting) as server:
             await asyncio.to_thread(operator, server.server.grpc.port)
         await store.close()

@@ -10,7 +10,7 @@ from support.apiserver.world import running_apiserver
 from support.pki.certificates import TestPki
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import ENDPOINTS
-from wherry.apiserver.serving.bootstrap import Master, endpoints_of
+from wherry.apiserver.serving.bootstrap import MasterAddress, build_endpoints
 from wherry.client import AsyncClient
 from wherry.client.clock import SystemClock
 from wherry.kinds.catalogue import BUILT_IN
@@ -27,10 +27,11 @@ async def watch_across_a_stop(pki, timeout):
     async with running_apiserver(pki, store=store) as second:
         # Past validation, which refuses loopback addresses.
         endpoints = json.dumps(
-            endpoints_of([Master("127.0.0.1", second.server.http.port)]), separators=(",", ":")
+            build_endpoints([MasterAddress("127.0.0.1", second.server.http.port)]),
+            separators=(",", ":"),
         )
         await store.txn(
-            (), [Put(BUILT_IN[ENDPOINTS].key("default", "kubernetes"), endpoints.encode())]
+            (), [Put(BUILT_IN[ENDPOINTS].storage_key("default", "kubernetes"), endpoints.encode())]
         )
         async with running_apiserver(pki, store=store) as first:
             cluster = AsyncClient(first.client_config, timeout=timeout)

@@ -134,7 +134,7 @@ import uvloop
 from pathlib import Path
 from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.pki.tls import TlsFiles
 from wherry.client.clock import SystemClock
 from support.apiserver.open_gate import OpenGate
@@ -145,7 +145,7 @@ from wherry.kinds.catalogue import Catalogue
 
 async def main():
     verbs = StubVerbs()
-    service = ClusterService(verbs, OpenGate(), catalogue=Catalogue(), clock=SystemClock(), metrics=Metrics(CollectorRegistry()))
+    service = ClusterService(verbs, OpenGate(), catalogue=Catalogue(), clock=SystemClock(), metrics=RequestMetrics(CollectorRegistry()))
     d = Path({directory!r})
     tls = TlsFiles(d / "child.crt", d / "child.key", d / "ca.crt")
     server = GrpcServer(service, host="127.0.0.1", port=0, tls=tls)

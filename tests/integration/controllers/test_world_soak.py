@@ -26,7 +26,7 @@ def test_it_fails_if_the_namespace_controller_trusts_its_cache(
     async def trusting(*_: object) -> bool:
         return True
 
-    monkeypatch.setattr(namespace, "same_spec", trusting)
+    monkeypatch.setattr(namespace, "cached_matches_live", trusting)
     with pytest.raises(BrokenPromiseError, match="its namespace lives") as caught:  # noqa: PT012
         for seed in range(1, 20):
             world_soak.run(seed, FAULTS)

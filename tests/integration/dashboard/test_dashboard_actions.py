@@ -16,7 +16,7 @@ from wherry.api.errors import NotFoundError, StatusError
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.dashboard.actions import plans, writes
-from wherry.dashboard.actions.manifests import from_yaml
+from wherry.dashboard.actions.manifests import objects_from_yaml
 
 pytestmark = pytest.mark.needs("chromium-headless-shell")
 
@@ -68,7 +68,7 @@ def with_two_revisions(cluster, kind, name: str, space: str):
             labels=f"app={name}",
             namespace=space,
         )
-    return obj, plans.revisions(obj, found)
+    return obj, plans.rollout_revisions(obj, found)
 
 
 @pytest.mark.parametrize(
@@ -79,11 +79,11 @@ def test_a_rollback_does_what_its_command_does(cluster, space, kind):
     for name in ("ours", "theirs"):
         obj, revisions = with_two_revisions(cluster, kind, name, space)
         assert [(each.number, each.images) for each in revisions] == [(2, "b"), (1, "a")]
-        plan = plans.roll_back(kind, obj, revisions[1])
+        plan = plans.rollback_request(kind, obj, revisions[1])
         if name == "ours":
-            call(cluster, writes.send, plan)
+            call(cluster, writes.send_request, plan)
         else:
-            in_a_shell(cluster, plans.command_line([], plan.arguments))
+            in_a_shell(cluster, plans.format_command_line([], plan.arguments))
         now = cluster.get(f"{kind.plural}/{name}", namespace=space)
         cause = now["metadata"]["annotations"]["kubernetes.io/change-cause"]
         results.append((now["spec"]["template"]["spec"], cause))
@@ -97,13 +97,13 @@ def test_no_action_hits_a_later_object_of_the_same_name(cluster, space):
     cluster.delete("deployment/web", namespace=space)
     (later,) = cluster.apply(deployment("web"), namespace=space)
     for plan in (
-        plans.scale(kind, seen, "0"),
-        plans.restart(kind, seen, 0),
-        plans.roll_back(kind, seen, revisions[1]),
-        plans.delete(kind, seen),
+        plans.scale_request(kind, seen, "0"),
+        plans.restart_request(kind, seen, 0),
+        plans.rollback_request(kind, seen, revisions[1]),
+        plans.delete_request(kind, seen),
     ):
         with pytest.raises(StatusError):
-            call(cluster, writes.send, plan)
+            call(cluster, writes.send_request, plan)
     assert cluster.get("deployment/web", namespace=space)["spec"] == later["spec"]
 
 
@@ -111,10 +111,13 @@ def test_yaml_may_bring_its_namespace_and_definition_and_a_dry_run_stores_nothin
     widget = "{apiVersion: example.com/v1, kind: Widget, metadata: {name: a, namespace: new}}"
     namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: new}}"
     typo = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, date: {}}"
-    objects = from_yaml("\n---\n".join([widget, typo, namespace, WIDGETS]))
+    objects = objects_from_yaml("\n---\n".join([widget, typo, namespace, WIDGETS]))
 
     def results(**options):
-        return [each.result for each in call(cluster, writes.deploy, objects, "default", **options)]
+        return [
+            each.result
+            for each in call(cluster, writes.deploy_objects, objects, "default", **options)
+        ]
 
     assert results(dry_run=True) == ["created", "created", "unchecked", "refused"]
     with pytest.raises(NotFoundError):
@@ -129,7 +132,7 @@ def test_yaml_may_bring_its_namespace_and_definition_and_a_dry_run_stores_nothin
 def test_a_dry_run_of_yaml_shows_no_stored_value_of_a_secret(cluster, space):
     cluster.apply(named("Secret", "s", stringData={"a": "old"}), namespace=space)
     new = [named("Secret", "s", stringData={"a": "new"})]
-    (outcome,) = call(cluster, writes.deploy, new, space, dry_run=True, force=True)
+    (outcome,) = call(cluster, writes.deploy_objects, new, space, dry_run=True, force=True)
     assert outcome.result == "configured"
     assert "b2xk" not in "".join(outcome.diff)
 

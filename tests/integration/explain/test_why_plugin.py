@@ -21,14 +21,14 @@ from support.controllers.why_questions import made, pod, service, workload
 from support.why.objects import define_widgets, widget
 from wherry.api.errors import ServiceUnavailableError, UnavailableError
 from wherry.api.kinds import KINDS, Kind
-from wherry.apiserver.rest.health import health
+from wherry.apiserver.rest.health import health_response
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
-from wherry.explain.cluster.control_plane import store_failure
+from wherry.explain.cluster.control_plane import describe_store_failure
 from wherry.explain.reader import MAX_REQUESTS, CachedReader
 from wherry.explain.rest_reader import RestReader
-from wherry.explain.survey import survey
-from wherry.http.message import Query
+from wherry.explain.survey import run_survey
+from wherry.http.message import QueryParameters
 from wherry.testing.client import Client
 
 Json = dict[str, Any]
@@ -178,7 +178,7 @@ def surveyed(applications: int) -> CountingReader:
         )
         objects += [m.with_meta(each, **place) for each in parts]
     reader = CountingReader([o.stored(each) for each in objects])
-    assert survey(CachedReader(reader)).problems == ()
+    assert run_survey(CachedReader(reader)).problems == ()
     return reader
 
 
@@ -203,7 +203,7 @@ def test_a_metrics_server_that_is_down_does_not_end_the_list() -> None:
     limited = [{"name": "main", "resources": {"limits": {"cpu": "1"}}}]
     pods = [o.running(f"p{n}", "10.244.1.2", "a", containers=limited, priority=n) for n in range(9)]
     reader = WithoutMetrics([o.stored(each) for each in (m.node("a"), *pods)])
-    assert survey(CachedReader(reader)).problems == ()
+    assert run_survey(CachedReader(reader)).problems == ()
 
 
 def stand_in_server(answer: Any, use: Any) -> None:
@@ -245,10 +245,10 @@ def test_lists_are_read_side_by_side() -> None:
 @pytest.mark.parametrize(("check", "is_named"), [("etcd", True), ("informer-sync", False)])
 def test_a_lost_quorum_is_named(check: str, is_named: bool) -> None:
     async def answer(_path: bytes) -> tuple[int, bytes]:
-        response = health("readyz", {"ping": "", check: "no leader"}, Query(""))
+        response = health_response("readyz", {"ping": "", check: "no leader"}, QueryParameters(""))
         return response.status, response.body
 
     def use(reader: RestReader) -> None:
-        assert ("lost its quorum" in store_failure(reader)) == is_named
+        assert ("lost its quorum" in describe_store_failure(reader)) == is_named
 
     stand_in_server(answer, use)

@@ -8,10 +8,10 @@ from pathlib import Path
 FILE = """
 from wherry.api.kinds import Kind
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema.own import integer, own_schema
+from wherry.kinds.schema.own import integer_schema, kind_definitions
 
 WIDGET = Kind("wherry.io", "v1", "Widget", "widgets")
-ROWS = (Resource(WIDGET, schema=own_schema(WIDGET, "A widget.", {"size": integer("In cm.")})),)
+ROWS = (Resource(WIDGET, schema=kind_definitions(WIDGET, "A widget.", {"size": integer_schema("In cm.")})),)
 """
 USER = """
 import sys

@@ -14,10 +14,10 @@ from wherry.system import release
 
 INSTALLER = """
 import signal, sys
-from wherry.machine.install.commands import run_to_end
+from wherry.machine.install.commands import run_uninterruptible
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
-run_to_end("sh", "-c", 'read line < "$0"; echo unpacking; touch "$0.done"', sys.argv[1], say=print)
+run_uninterruptible("sh", "-c", 'read line < "$0"; echo unpacking; touch "$0.done"', sys.argv[1], say=print)
 print("the next step")
 """
 
@@ -58,7 +58,7 @@ def test_pip_fetches_the_tested_version_or_warns(tmp_path: Path, monkeypatch) ->
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
 
     def fetched() -> str:
-        software.fetch(copy, ["kubernetes-validate"], warnings.append)
+        software.pip_install(copy, ["kubernetes-validate"], warnings.append)
         [about] = copy.glob("lib/*/site-packages/kubernetes_validate-*")
         return about.stem.partition("-")[2]
 

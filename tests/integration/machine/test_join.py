@@ -24,12 +24,12 @@ from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.certificates.renewal import Renewal
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.renewal import CertificateRenewer
 from wherry.machine.machine_file import parse_machine
-from wherry.pki.certificates import create_key, hosts, identity
-from wherry.pki.node import API_CLIENT, node_pairs
-from wherry.pki.request import belongs, create_request, signed_by, validity
+from wherry.pki.certificates import certificate_hosts, create_key, identity
+from wherry.pki.node import API_CLIENT, node_certificate_subjects
+from wherry.pki.request import create_request, matches_private_key, signed_by, validity
 from wherry.pki.subject import Subject
 
 CLOCK = SystemClock()
@@ -66,7 +66,7 @@ def check_joined(cluster: HollowCluster, directory: Path) -> None:
     assert (directory / "pki/ca.crt").read_bytes() == ca
     for name in FILES:
         certificate, key = (directory / "pki" / f"{name}.{end}" for end in ("crt", "key"))
-        assert belongs(certificate.read_bytes(), key.read_bytes())
+        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(certificate.read_bytes(), ca, now_s=CLOCK.now())
         assert key.stat().st_mode & 0o777 == 0o600
     machine = parse_machine((directory / "machine.yaml").read_bytes())
@@ -108,7 +108,7 @@ def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> Non
 
 
 def test_no_node_gets_a_host_of_the_api_server(cluster: HollowCluster, tmp_path: Path) -> None:
-    theirs = hosts(cluster.pki("apiserver.crt").read_bytes())
+    theirs = certificate_hosts(cluster.pki("apiserver.crt").read_bytes())
     name = next(
         h for h in theirs if h[0].isalpha() and not h.startswith(("kubernetes", "localhost"))
     )
@@ -116,7 +116,7 @@ def test_no_node_gets_a_host_of_the_api_server(cluster: HollowCluster, tmp_path:
     assert refused.returncode == 2
     assert f"may not serve at {name}: clients expect an API server" in refused.stderr
     assert join(arguments(cluster, tmp_path)).returncode == 0
-    assert hosts((tmp_path / "pki/agent-n1.crt").read_bytes()) == ("n1",)
+    assert certificate_hosts((tmp_path / "pki/agent-n1.crt").read_bytes()) == ("n1",)
 
 
 def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) -> None:
@@ -248,14 +248,14 @@ class LateClock(SystemClock):
 
 def test_a_node_renews_its_certificates_as_itself(cluster: HollowCluster, tmp_path: Path) -> None:
     assert join(arguments(cluster, tmp_path)).returncode == 0
-    subjects = node_pairs("n1", "127.0.0.1")
-    pairs = Pairs(tmp_path / "pki")
+    subjects = node_certificate_subjects("n1", "127.0.0.1")
+    pairs = KeyPairFiles(tmp_path / "pki")
     old = {name: pairs.read(name) for name in subjects}
 
     async def main() -> None:
         api = api_of(cluster, tmp_path, "agent-n1")
         clock = LateClock(0.95 * 365 * 86_400)
-        renewal = Renewal(
+        renewal = CertificateRenewer(
             pairs, subjects, api, requester="system:node:n1", clock=clock, rng=Random(1)
         )
         async with asyncio.timeout(90):
@@ -265,7 +265,7 @@ def test_a_node_renews_its_certificates_as_itself(cluster: HollowCluster, tmp_pa
             task.cancel()
         await api.close()
         for name, subject in subjects.items():
-            assert belongs(pairs.read(name), pairs.read(name, "key"))
+            assert matches_private_key(pairs.read(name), pairs.read(name, "key"))
             assert identity(pairs.read(name)) == (subject.user, subject.groups)
             assert validity(pairs.read(name))[1] >= validity(old[name])[1]
         agent = api_of(cluster, tmp_path, "agent-n1")
@@ -330,7 +330,7 @@ def test_a_user_gets_a_certificate_by_kubectl(
     path = "jsonpath={.status.certificate}"
     certificate = base64.b64decode(kubectl("get", "csr", jane, "-o", path))
     assert identity(certificate) == ("jane", ("devs",))
-    assert belongs(certificate, key)
+    assert matches_private_key(certificate, key)
     described = kubectl("describe", "csr", jane)
     assert "Requesting User:" in described
     assert "Approved,Issued" in described

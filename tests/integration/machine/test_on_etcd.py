@@ -21,8 +21,8 @@ from support.store.real.process import Host
 from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
-from wherry.machine.datastore.health import ask_etcd
-from wherry.machine.recovery.nightly import archive
+from wherry.machine.datastore.health import probe_etcd
+from wherry.machine.recovery.nightly import send_master_archive
 from wherry.pki.certificates import create_ca
 from wherry.pki.tls import TlsFiles
 
@@ -196,7 +196,7 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
             )
             return "sent"
 
-        asyncio.run(archive(master.directory, SystemClock(), send))
+        asyncio.run(send_master_archive(master.directory, SystemClock(), send))
         assert master.kubectl("create", "secret", "generic", "s")
         rewrite = f"export KUBECONFIG={master.directory}/admin.kubeconfig; kubectl get secrets -A -o json | kubectl replace -f -"
         assert "replaced" in etcd.shell(rewrite)
@@ -238,7 +238,7 @@ def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
     async def ask(**files: Path) -> str:
         tls = replace(ours, **files)
         flags = dict(zip(FILES, (tls.ca, tls.cert, tls.key), strict=True))
-        found = await ask_etcd(Datastore.of({ENDPOINT: etcd.flags[1], **flags}), tmp_path)
+        found = await probe_etcd(Datastore.from_flags({ENDPOINT: etcd.flags[1], **flags}), tmp_path)
         return found.members[0].failure
 
     def failure(**files: str) -> str:

@@ -8,10 +8,10 @@ import pytest
 PROGRAM = """
 import pathlib, sys
 import wherry.cli.up
-from wherry.machine.layout import Host
-from wherry.machine.plan import PORTS, Machine
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import PORTS, MachineConfig
 from wherry.machine.up.preload import preload
-preload(Machine(Host("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))
+preload(MachineConfig(ClusterHost("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))
 assert len(list(pathlib.Path("/proc/self/task").iterdir())) == 1  # or there are no spares
 print(*sorted({"pyroute2", "wherry.kinds.catalogue"} & sys.modules.keys()))
 """

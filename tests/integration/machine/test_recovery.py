@@ -91,10 +91,10 @@ def test_s3_and_a_second_run(cluster, wherry, tmp_path):
         first, volumes, masters = file.read_text(), *(secret(cluster, name) for name in NAMES)
 
         # What the nodes get opens the volumes, and not the archive.
-        assert asyncio.run(Restic(volumes).snapshots()) == []
+        assert asyncio.run(Restic(volumes).list_snapshots()) == []
         with pytest.raises(ResticError, match="wrong password"):
             asyncio.run(
-                Restic(masters | {"RESTIC_PASSWORD": volumes["RESTIC_PASSWORD"]}).snapshots()
+                Restic(masters | {"RESTIC_PASSWORD": volumes["RESTIC_PASSWORD"]}).list_snapshots()
             )
 
         # A login that is refused changes neither the file nor the cluster.

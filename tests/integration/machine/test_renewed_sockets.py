@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.sockets import RenewedSockets
+from wherry.machine.certificates.sockets import CertificateReloadingNetwork
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 pytestmark = pytest.mark.usefixtures("real_loop")
 
@@ -19,13 +19,13 @@ class Deaf:
     def frames(self, frames: object) -> None:
         pass
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         pass
 
 
 def test_each_connection_has_the_files_as_they_are_then(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "own.crt", tmp_path / "own.key", tmp_path / "ca.crt")
-    network, now_s = RenewedSockets(files), SystemClock().now()
+    network, now_s = CertificateReloadingNetwork(files), SystemClock().now()
 
     async def main() -> None:
         for name in ("old", "new"):
@@ -34,7 +34,9 @@ def test_each_connection_has_the_files_as_they_are_then(tmp_path: Path) -> None:
             files.cert.write_bytes(pair.certificate)
             files.key.write_bytes(pair.key)
             files.ca.write_bytes(ca.certificate)
-            server = await Sockets(server_context(files)).listen("127.0.0.1:0", lambda _: Deaf())
+            server = await SocketNetwork(server_context(files)).listen(
+                "127.0.0.1:0", lambda _: Deaf()
+            )
             port = server.sockets[0].getsockname()[1]
             connection = await network.dial(f"127.0.0.1:{port}", Deaf())
             assert connection.identity.user == name

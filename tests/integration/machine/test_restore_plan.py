@@ -14,7 +14,7 @@ from support.clients.manual import steps, text_of
 from support.clusters.stopped_master import StoppedMaster, read_values, run, stored, user
 from support.store.real.etcd_of_page import block, etcd_of_page
 from support.store.real.process import Processes
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
 from wherry.store.kv import KeyValue, Put, Range
 from wherry.store.tools import rebuild
@@ -158,7 +158,7 @@ def test_keep_credentials_keeps_the_present_encryption_key(master, tmp_path, ins
     assert f"config={file}\n" in (master.directory / "machine.yaml").read_text()
     assert file.read_bytes() == before
     kv = KeyValue(f"/registry/{secret}".encode(), read_values(master.store)[secret], 0, 0, 0)
-    assert b"service-account-token" in decode(Encryption(file), kv).value
+    assert b"service-account-token" in decode(EncryptionPolicy(file), kv).value
     assert ("nothing is lost" in said, "is restored as" in said) == (True, False)
     assert "access returns: encryption key old" in master.run("restore", backup)
 

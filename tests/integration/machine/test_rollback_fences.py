@@ -4,8 +4,8 @@ import json
 
 from support.clusters.hollow import hollow_cluster
 from support.waiting import until
-from wherry.machine.step_back.plan import ENFORCE, Consequence, Effect, Plan, Topic
-from wherry.machine.step_back.rollback import keep_pod_security
+from wherry.machine.step_back.plan import ENFORCE, Consequence, PlanEffect, PlanTopic, StepBackPlan
+from wherry.machine.step_back.rollback import pin_pod_security_labels
 
 NAMESPACES = "/api/v1/namespaces"
 
@@ -15,7 +15,9 @@ def test_label_keeps_the_level_that_was_enforced(tmp_path):
     head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration"}
     (config := tmp_path / "admission.json").write_text(json.dumps(head | {"plugins": [plugin]}))
     labels, said = {"plain": {}, "lax": {ENFORCE: "privileged"}}, []
-    plan = Plan(tuple(Consequence(Effect.PROTECTION_ENDS, Topic.FENCE, name) for name in labels))
+    plan = StepBackPlan(
+        tuple(Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.FENCE, name) for name in labels)
+    )
     flag = f"--kube-apiserver-arg=admission-control-config-file={config}"
     with hollow_cluster(tmp_path, flag) as cluster:
         for name, own in labels.items():
@@ -25,8 +27,8 @@ def test_label_keeps_the_level_that_was_enforced(tmp_path):
                 lambda n=name: cluster.ask(f"{NAMESPACES}/{n}/serviceaccounts/default")[0] == 200,
                 "its account",
             )
-        keep_pod_security(tmp_path, plan, said.append)
+        pin_pod_security_labels(tmp_path, plan, said.append)
         found = [cluster.ask(f"{NAMESPACES}/{name}")[1]["metadata"]["labels"] for name in labels]
         assert [each[ENFORCE] for each in found] == ["restricted", "baseline"]
-    keep_pod_security(tmp_path, plan, said.append)
+    pin_pod_security_labels(tmp_path, plan, said.append)
     assert "After the rollback, run: kubectl label" in said[-1]

@@ -6,19 +6,19 @@ from pathlib import Path
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
-from wherry.machine.plan import PORTS, Machine
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import PORTS, MachineConfig
 from wherry.machine.rotation.files import create_credential
 from wherry.machine.rotation.master import MasterRotation
-from wherry.machine.rotation.records import Records
+from wherry.machine.rotation.records import RotationRecords
 from wherry.machine.rotation.sealing import seal
-from wherry.machine.rotation.steps import STEPS, Credential, State
+from wherry.machine.rotation.steps import STEPS, RotatedCredential, RotationState
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.store.memory import MemoryStore
 
-HOST = Host("m1", "127.0.0.1")
+HOST = ClusterHost("m1", "127.0.0.1")
 BODY = b'{"keys": [{}, {}]}'
 
 
@@ -29,12 +29,12 @@ async def accept_everybody(reader: asyncio.StreamReader, writer: asyncio.StreamW
     writer.transport.abort()
 
 
-@pytest.mark.parametrize("credential", Credential)
+@pytest.mark.parametrize("credential", RotatedCredential)
 def test_a_server_that_has_not_forgotten_holds_the_rotation_up(
-    tmp_path: Path, credential: Credential
+    tmp_path: Path, credential: RotatedCredential
 ) -> None:
-    clock, pairs = SystemClock(), Pairs(tmp_path / "pki")
-    initialise(Cluster(tmp_path, (HOST,), (HOST,)), now_s=clock.now())
+    clock, pairs = SystemClock(), KeyPairFiles(tmp_path / "pki")
+    initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=clock.now())
     files = TlsFiles(*(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt"))
     tls = server_context(files, require_client=False)
 
@@ -45,12 +45,12 @@ def test_a_server_that_has_not_forgotten_holds_the_rotation_up(
     async def main() -> None:
         async with await asyncio.start_server(accept_everybody, HOST.address, 0, ssl=tls) as server:
             ports = {**PORTS, "secure": server.sockets[0].getsockname()[1]}
-            machine = Machine(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
+            machine = MachineConfig(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
             store, new = MemoryStore(clock), create_credential(credential, clock.now())
             master = MasterRotation(machine, store, reload_instead_of_restart, clock)
-            records, sealed, problems = Records(store, pairs), {}, []
+            records, sealed, problems = RotationRecords(store, pairs), {}, []
             for step in STEPS[credential]:
-                state = State(
+                state = RotationState(
                     id="1",
                     credential=credential,
                     step=step,
@@ -59,12 +59,12 @@ def test_a_server_that_has_not_forgotten_holds_the_rotation_up(
                     sealed=sealed,
                 )
                 assert await records.write(state, (await records.read()).revision)
-                await master.look()
+                await master.reconcile_step()
                 report = (await records.read()).reports["m1"]
                 sealed = {"m1": seal(new.key, report.recipient)}
                 problems.append(report.problem)
         assert not any(problems[:-1])
         assert "still accepts the old credential" in problems[-1]
-        assert report.done != state.mark
+        assert report.done != state.completion_marker
 
     asyncio.run(main())

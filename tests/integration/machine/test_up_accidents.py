@@ -19,13 +19,13 @@ from support.ports import claim_row
 from support.waiting import until
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.watch import Peers
-from wherry.machine.layout import Host
-from wherry.machine.lock import holder, locked
-from wherry.machine.masters.lists import write_lists
-from wherry.machine.plan import Machine, plan, ports_from
-from wherry.machine.problems import Problems
-from wherry.machine.up.supervise import child_of
+from wherry.machine.certificates.watch import PeerClockChecker
+from wherry.machine.layout import ClusterHost
+from wherry.machine.lock import current_holder, lock_data_directory
+from wherry.machine.masters.lists import write_address_files
+from wherry.machine.plan import MachineConfig, plan_processes, ports_from
+from wherry.machine.problems import ProblemLogger
+from wherry.machine.up.supervise import to_supervisor_child
 from wherry.pki.tls import TlsFiles
 from wherry.process.health import Health
 from wherry.process.supervisor import Supervisor
@@ -72,7 +72,7 @@ def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
         said = refusal(directory, first_port(), "--name", "first")
         assert settings(directory) == before
         assert f"is in use by 'wherry up' (pid {process.pid})" in said
-        running = holder(directory)
+        running = current_holder(directory)
         assert running is not None
         assert running.health_ports["store"] == ports_from(port)["store-health"]
         process.kill()
@@ -89,48 +89,50 @@ def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def node(hollow: HollowCluster, tmp_path: Path) -> Machine:
+def node(hollow: HollowCluster, tmp_path: Path) -> MachineConfig:
     shutil.copytree(hollow.directory / "pki", tmp_path / "pki")
     ports, roles = ports_from(first_port()), frozenset({"node"})
-    host = Host("n1", "127.0.0.1")
-    machine = Machine(host, tmp_path, ports, roles, "cri", apiservers=(hollow.grpc,))
-    write_lists(machine)
+    host = ClusterHost("n1", "127.0.0.1")
+    machine = MachineConfig(host, tmp_path, ports, roles, "cri", apiservers=(hollow.grpc,))
+    write_address_files(machine)
     return machine
 
 
 def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
-    host, ports = Host("n1", "127.0.0.1"), ports_from(first_port())
-    node = Machine(host, tmp_path, ports, frozenset({"node"}), "cri")
-    dns = plan(replace(node, arguments={"dns": ("--upstrem=127.0.0.1",)}))[-1]
-    with locked(node.directory, "test") as lock:
-        supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1))
+    host, ports = ClusterHost("n1", "127.0.0.1"), ports_from(first_port())
+    node = MachineConfig(host, tmp_path, ports, frozenset({"node"}), "cri")
+    dns = plan_processes(replace(node, arguments={"dns": ("--upstrem=127.0.0.1",)}))[-1]
+    with lock_data_directory(node.directory, "test") as lock:
+        supervisor = Supervisor([to_supervisor_child(node, dns, lock)], rng=Random(1))
         with pytest.RaisesGroup(pytest.RaisesExc(ConfigError, match=r"No such option.*--upstrem")):
             uvloop.run(asyncio.wait_for(supervisor.run(), DEADLINE_S))
 
 
 def test_dns_waits_for_its_port_and_says_so_once(
-    node: Machine, caplog: pytest.LogCaptureFixture
+    node: MachineConfig, caplog: pytest.LogCaptureFixture
 ) -> None:
-    port, dns = claim_row(1), plan(node)[-1]
+    port, dns = claim_row(1), plan_processes(node)[-1]
     # On loopback it needs no root, and adds no address and no firewall rule to the machine.
     loopback = (f"--listen=127.0.0.1:{port}", "--upstream=127.0.0.1:1")
     dns = replace(dns, arguments=(*dns.arguments, *loopback))
 
     async def main(other: socket.socket) -> None:
-        with locked(node.directory, "test") as lock:
-            supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1), healthy_s=0)
-            problems = Problems({}, supervisor.failures)
+        with lock_data_directory(node.directory, "test") as lock:
+            supervisor = Supervisor(
+                [to_supervisor_child(node, dns, lock)], rng=Random(1), healthy_s=0
+            )
+            problems = ProblemLogger({}, supervisor.failures)
             task = asyncio.ensure_future(supervisor.run())
             try:
                 async with asyncio.timeout(DEADLINE_S):
-                    await supervisor.ready(unless_failing=["dns"])
+                    await supervisor.wait_ready(unless_failing=["dns"])
                     while supervisor.states()["dns"][2] < 2:
-                        await problems.look()
+                        await problems.poll_problems()
                         await asyncio.sleep(0.05)
                     other.close()
                     while supervisor.failures():
                         await asyncio.sleep(0.05)
-                    await problems.look()
+                    await problems.poll_problems()
             finally:
                 task.cancel()
                 await asyncio.wait([task])
@@ -149,15 +151,15 @@ def test_the_problem_of_a_process_outlasts_its_silence(caplog: pytest.LogCapture
     async def main() -> None:
         health, port, why = Health(), claim_row(1), ["the disk is full; free space"]
         health.add_problem("space", lambda: next(iter(why), None))
-        problems = Problems({"store": port}, dict)
+        problems = ProblemLogger({"store": port}, dict)
         for _ in range(2):
             async with await health.serve(port):
-                await problems.look()
-            await problems.look()
+                await problems.poll_problems()
+            await problems.poll_problems()
         assert caplog.messages == why
         why.clear()
         async with await health.serve(port):
-            await problems.look()
+            await problems.poll_problems()
         assert caplog.messages[1:] == [f"resolved: {caplog.messages[0]}"]
 
     asyncio.run(main())
@@ -168,15 +170,17 @@ class Ahead(SystemClock):
         return super().now() + 400 * 86_400
 
 
-def test_a_machine_compares_its_clock_with_the_masters(node: Machine) -> None:
+def test_a_machine_compares_its_clock_with_the_masters(node: MachineConfig) -> None:
     def problem(clock: SystemClock) -> str | None:
-        peers = Peers(
-            node, TlsFiles(*(node.pki / n for n in ("dns.crt", "dns.key", "ca.crt"))), clock
+        peers = PeerClockChecker(
+            node,
+            TlsFiles(*(node.pki_directory / n for n in ("dns.crt", "dns.key", "ca.crt"))),
+            clock,
         )
-        uvloop.run(peers.look())
+        uvloop.run(peers.check_peers())
         return peers.problem
 
     assert problem(SystemClock()) is None
-    assert f"of the API server at {node.doors[0]} ended at" in str(problem(Ahead()))
-    node.api_servers.write_text(f"127.0.0.1:{claim_row(1)}\n")
+    assert f"of the API server at {node.grpc_endpoints[0]} ended at" in str(problem(Ahead()))
+    node.api_servers_file.write_text(f"127.0.0.1:{claim_row(1)}\n")
     assert "no API server answers at" in str(problem(SystemClock()))

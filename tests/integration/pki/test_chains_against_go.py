@@ -17,8 +17,8 @@ from support.clusters.any_language import DEADLINE_S, environment
 from support.pki import drafts
 from support.pki.chains import generate
 from support.search import sized
-from wherry.pki.pem import blocks
-from wherry.pki.server_trust import Legacy, verifying_context
+from wherry.pki.pem import parse_pem_blocks
+from wherry.pki.server_trust import LegacyCaller, verifying_context
 
 CHAINS = int(os.environ.get("WHERRY_CHAINS") or sized(200, release=2000))
 STRICTER = (
@@ -43,7 +43,7 @@ def go_refusal(tmp_path_factory):
         def ask(case, *, connect=True):
             asked = {"port": listener.getsockname()[1], "host": case.host, "bundle": case.bundle}
             if not connect:
-                asked["chain"] = b"".join(block.content for block in blocks(case.chain))
+                asked["chain"] = b"".join(block.content for block in parse_pem_blocks(case.chain))
             line = json.dumps(asked, default=lambda data: base64.b64encode(data).decode())
             judge.stdin.write(f"{line}\n".encode())
             judge.stdin.flush()
@@ -66,7 +66,7 @@ def our_refusal(case, legacy=None):
 def released_refusal(case, legacy):
     """Ask OpenSSL alone, set up as in Wherry 0.3.0."""
     context, text = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), case.bundle.decode("ascii", "ignore")
-    if legacy is Legacy.KUBECONFIG:
+    if legacy is LegacyCaller.KUBECONFIG:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         blocks = re.findall(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", text)
         text = "\n".join(blocks) or text
@@ -100,7 +100,7 @@ def test_no_chain_is_accepted_that_go_refuses(go_refusal):
     assert min(counts["Go accepts", "we accept"], counts["Go refuses", "we refuse"]) > CHAINS / 4
 
 
-@pytest.mark.parametrize("legacy", Legacy)
+@pytest.mark.parametrize("legacy", LegacyCaller)
 def test_the_exception_adds_exactly_what_the_release_accepted(legacy):
     added = 0
     for seed in range(sized(CHAINS // 4, release=CHAINS)):

@@ -16,7 +16,7 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
-from wherry.pki.server_trust import Legacy, verifying_context
+from wherry.pki.server_trust import LegacyCaller, verifying_context
 
 CA = d.ca()
 BUNDLE = CA.sign()
@@ -109,7 +109,7 @@ def test_a_socket_is_closed_when_the_server_has_only_a_cipher_that_go_lacks():
     server = d.server_showing(GOOD)
     server.maximum_version = ssl.TLSVersion.TLSv1_2
     server.set_ciphers("ECDHE-ECDSA-AES256-SHA384:ECDHE-RSA-AES256-SHA384")
-    assert not d.refusal(verifying_context(BUNDLE, legacy=Legacy.KUBECONFIG), server)
+    assert not d.refusal(verifying_context(BUNDLE, legacy=LegacyCaller.KUBECONFIG), server)
     with (
         serving(server) as (address, _),
         verifying_context(BUNDLE).wrap_socket(socket.socket(), server_hostname=d.HOST) as stream,
@@ -132,7 +132,7 @@ def test_a_memory_connection_verifies_without_an_explicit_handshake(use):
             USES[use](client)
 
 
-@pytest.mark.parametrize("legacy", [None, *Legacy])
+@pytest.mark.parametrize("legacy", [None, *LegacyCaller])
 def test_a_connection_needs_a_host_and_a_certificate(legacy):
     client = verifying_context(BUNDLE, legacy=legacy)
     assert d.refusal(client, d.server_showing(d.leaf(CA, {d.NAMES: d.names("")})), None)
@@ -221,7 +221,7 @@ def test_the_rest_client_verifies_on_every_route(proxy, loop, version, system_ca
     assert not received
 
 
-@pytest.mark.parametrize("legacy", [None, *Legacy])
+@pytest.mark.parametrize("legacy", [None, *LegacyCaller])
 def test_the_systems_cas_count_only_without_a_bundle(system_ca, legacy):
     system, server = verifying_context(None, legacy=legacy), d.server_showing(d.leaf(system_ca))
     assert not d.refusal(system, server)
@@ -234,7 +234,7 @@ def test_the_systems_cas_count_only_without_a_bundle(system_ca, legacy):
 
 
 @pytest.mark.parametrize("key", ["SECP256R1", "RSA2048", "Ed25519"])
-@pytest.mark.parametrize("legacy", Legacy)
+@pytest.mark.parametrize("legacy", LegacyCaller)
 def test_a_common_name_alone_works_only_where_it_did_and_warns_once(legacy, key, caplog):
     host = f"{legacy.name}.{key}.test".lower()
     fields = {"subject": d.name(host), "key": d.private_key(0, key)}

@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from wherry.api.errors import ConfigError
 from wherry.process.health import Health
-from wherry.process.neighbours import NeighbourFlags, with_neighbours
+from wherry.process.neighbours import NeighbourFlags, with_neighbour_metrics
 
 
 def page(**values):
@@ -34,7 +34,7 @@ def test_each_series_comes_once_and_a_process_that_fails_is_named(monkeypatch):
             async with await Health().serve(0) as third:
                 servers = {"store": first, "dns": second, "dead": third}
                 ports = {name: each.sockets[0].getsockname()[1] for name, each in servers.items()}
-            return await with_neighbours(page(own=1), ports)
+            return await with_neighbour_metrics(page(own=1), ports)
 
     assert samples(asyncio.run(main()).decode()) == [
         *(("own", 1), ("etcd", 2), ("both", 2), ("coredns", 3)),

@@ -6,7 +6,7 @@ import threading
 from prometheus_client import REGISTRY
 from prometheus_client.core import GaugeMetricFamily
 
-from wherry.process.health import Health, not_ready, problems
+from wherry.process.health import Health, fetch_problems, probe_not_ready_reason
 
 
 def test_a_problem_is_listed_while_it_lasts_and_leaves_readiness_alone():
@@ -18,11 +18,11 @@ async def story():
     health.add_problem("disk", lambda: next(iter(full), None))
     async with await health.serve(0) as server:
         port = server.sockets[0].getsockname()[1]
-        assert await problems(port) == {"disk": "the disk is full; make room"}
-        assert await not_ready(port) is None
+        assert await fetch_problems(port) == {"disk": "the disk is full; make room"}
+        assert await probe_not_ready_reason(port) is None
         full.clear()
-        assert await problems(port) == {}
-    assert await problems(port) is None
+        assert await fetch_problems(port) == {}
+    assert await fetch_problems(port) is None
 
 
 class SkippingLoop(asyncio.SelectorEventLoop):

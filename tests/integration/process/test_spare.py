@@ -18,7 +18,7 @@ signal.pause()
 SUPERVISOR = """
 import asyncio, os, pathlib, random, signal, sys
 from wherry.process.spare import fork_spares
-from wherry.process.supervisor import Child, Supervisor
+from wherry.process.supervisor import ChildSpec, Supervisor
 
 async def printed(log, lines):
     while not log.exists() or log.read_text().count("\\n") < lines:
@@ -26,7 +26,7 @@ async def printed(log, lines):
 
 async def main():
     argv = [sys.executable, "-m", "child", "two words", "\\u00e4" * 3000]
-    a, b = (Child(name, argv, pathlib.Path(name)) for name in "ab")
+    a, b = (ChildSpec(name, argv, pathlib.Path(name)) for name in "ab")
     supervisor = Supervisor([a, b], rng=random.Random(1), spares=spares)
     task = asyncio.ensure_future(supervisor.run())
     await printed(a.log_file, 1)

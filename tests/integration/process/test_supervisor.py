@@ -11,18 +11,18 @@ import pytest
 
 from support.waiting import eventually
 from wherry.api.errors import ConfigError
-from wherry.process.supervisor import Child, State, Supervisor
+from wherry.process.supervisor import ChildSpec, ChildState, Supervisor
 
 pytestmark = pytest.mark.usefixtures("real_loop")
 DEADLINE_S = 60.0
 
 
-def child(tmp_path: Path, name: str, program: str, **options: object) -> Child:
+def child(tmp_path: Path, name: str, program: str, **options: object) -> ChildSpec:
     argv = [sys.executable, "-c", program]
-    return Child(name, argv, tmp_path / f"{name}.log", **options)  # type: ignore[arg-type]  # test builder
+    return ChildSpec(name, argv, tmp_path / f"{name}.log", **options)  # type: ignore[arg-type]  # test builder
 
 
-async def until(supervisor: Supervisor, name: str, state: State, restarts: int = 0) -> int:
+async def until(supervisor: Supervisor, name: str, state: ChildState, restarts: int = 0) -> int:
     def pid_in_that_state() -> list[int]:
         now, pid, count = supervisor.states()[name]
         return [pid] if now is state and count >= restarts else []
@@ -55,12 +55,12 @@ def test_a_killed_child_is_started_again_and_all_are_stopped_at_the_end(tmp_path
         )
         task = asyncio.ensure_future(supervisor.run())
         async with asyncio.timeout(DEADLINE_S):
-            await supervisor.ready()
-        first = await until(supervisor, "a", State.RUNNING)
-        other = await until(supervisor, "b", State.RUNNING)
+            await supervisor.wait_ready()
+        first = await until(supervisor, "a", ChildState.RUNNING)
+        other = await until(supervisor, "b", ChildState.RUNNING)
         await printed(tmp_path / "a.log", 1)
         os.kill(first, signal.SIGKILL)
-        second = await until(supervisor, "a", State.RUNNING, restarts=1)
+        second = await until(supervisor, "a", ChildState.RUNNING, restarts=1)
         assert second != first
         assert supervisor.states()["b"][1] == other, "the other child was left alone"
         await printed(tmp_path / "a.log", 2)
@@ -83,7 +83,7 @@ def test_a_child_that_always_fails_is_tried_more_and_more_slowly(
         loop = asyncio.get_running_loop()
         began = loop.time()
         task = asyncio.ensure_future(supervisor.run())
-        await until(supervisor, "a", State.WAITING, restarts=4)
+        await until(supervisor, "a", ChildState.WAITING, restarts=4)
         assert {vars(record)["said"] for record in caplog.records} == {"ValueError: no luck"}
         assert loop.time() - began > 0.2 + 0.4 + 0.8
         task.cancel()
@@ -113,7 +113,7 @@ time.sleep(600)
         )
         task = asyncio.ensure_future(supervisor.run())
         async with asyncio.timeout(DEADLINE_S):
-            await supervisor.ready()
+            await supervisor.wait_ready()
         for name in uses:
             await printed(tmp_path / f"{name}.log", 1)
         os.kill(supervisor.states()["store"][1], signal.SIGTERM)
@@ -139,7 +139,7 @@ def test_children_that_do_not_stop_are_killed_within_a_time_for_all(tmp_path: Pa
         )
         task = asyncio.ensure_future(supervisor.run())
         async with asyncio.timeout(DEADLINE_S):
-            await supervisor.ready()
+            await supervisor.wait_ready()
         for name in "abc":
             await printed(tmp_path / f"{name}.log", 1)
         pids = [pid for _, pid, _ in supervisor.states().values()]
@@ -174,10 +174,10 @@ async def never() -> str:
     return "it waits"
 
 
-async def run_until_ended(one: Child) -> Supervisor:
+async def run_until_ended(one: ChildSpec) -> Supervisor:
     supervisor = Supervisor([one], rng=Random(1))
     task = asyncio.ensure_future(supervisor.run())
-    await until(supervisor, one.name, State.WAITING)
+    await until(supervisor, one.name, ChildState.WAITING)
     task.cancel()
     await asyncio.wait([task], timeout=DEADLINE_S)
     return supervisor
@@ -211,11 +211,11 @@ def test_a_restart_on_request_is_no_failure_unless_the_child_then_fails(tmp_path
     async def main() -> None:
         supervisor = Supervisor([child(tmp_path, "a", program, not_ready=not_ready)], rng=Random(1))
         task = asyncio.ensure_future(supervisor.run())
-        first = await until(supervisor, "a", State.RUNNING)
+        first = await until(supervisor, "a", ChildState.RUNNING)
         async with asyncio.timeout(DEADLINE_S):
             await supervisor.restart("a")
             state, second, restarts = supervisor.states()["a"]
-            assert (state, restarts) == (State.RUNNING, 0)
+            assert (state, restarts) == (ChildState.RUNNING, 0)
             assert alive(second)
             assert not alive(first)
             broken.touch()
@@ -248,14 +248,14 @@ def test_the_users_of_a_child_are_started_again_when_it_says_that_they_are_outda
         ]
         supervisor = Supervisor(children, rng=Random(1), stop_s=600, stop_all_s=0.1)
         task = asyncio.ensure_future(supervisor.run())
-        await supervisor.ready()
+        await supervisor.wait_ready()
         for name in ("api", "client", "other"):
             await printed(tmp_path / f"{name}.log", 1)
         other = supervisor.states()["other"]
         go.touch()
         for name in ("api", "client"):
             await printed(tmp_path / f"{name}.log", 2)
-        await until(supervisor, "store", State.RUNNING)
+        await until(supervisor, "store", ChildState.RUNNING)
         assert supervisor.states()["other"] == other
         assert not supervisor.failures()
         task.cancel()

@@ -5,8 +5,8 @@ import asyncio
 from support.apiserver.scripted_server import NONSENSE, ScriptedServer
 from support.pki.certificates import TestPki
 from wherry.pki.tls import server_context
-from wherry.proxy.lost_masters import readyz
-from wherry.proxy.portal import Backend
+from wherry.proxy.lost_masters import probe_readyz
+from wherry.proxy.portal import ServiceBackend
 
 
 def test_the_status_of_a_server_that_answers_and_none_of_any_other(tmp_path, monkeypatch):
@@ -15,18 +15,18 @@ def test_the_status_of_a_server_that_answers_and_none_of_any_other(tmp_path, mon
     async def main():
         server = ScriptedServer()
         async with server.listening(tls):
-            backend = Backend("127.0.0.1", server.port)
+            backend = ServiceBackend("127.0.0.1", server.port)
             with monkeypatch.context() as patient:
                 patient.setattr("wherry.proxy.lost_masters._PROBE_S", 120)
                 for code in (200, 500):
                     server.answer = b"HTTP/1.1 %d x\r\nContent-Length: 0\r\n\r\n" % code
-                    assert (await readyz(backend), server.target) == (code, "/readyz")
+                    assert (await probe_readyz(backend), server.target) == (code, "/readyz")
                 for server.answer in NONSENSE:
-                    assert await readyz(backend) is None
+                    assert await probe_readyz(backend) is None
             server.silent = asyncio.Event()
-            assert await readyz(backend) is None
+            assert await probe_readyz(backend) is None
             server.silent.set()
             await server.abandoned()
-        assert await readyz(backend) is None
+        assert await probe_readyz(backend) is None
 
     asyncio.run(main())

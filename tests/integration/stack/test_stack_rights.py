@@ -9,7 +9,7 @@ from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.stack.deploy import STACK, find
+from wherry.stack.deploy import STACK, list_stack_objects
 
 RBAC = "rbac.authorization.k8s.io"
 
@@ -17,7 +17,10 @@ RBAC = "rbac.authorization.k8s.io"
 def test_only_the_right_on_ingresses_may_be_missing():
     async def names(*wanted):
         async with RestApi(load(cluster.kubeconfig_for("ada"))) as api:
-            return [each["metadata"]["name"] for each in await find(api, wanted, "default")]
+            return [
+                each["metadata"]["name"]
+                for each in await list_stack_objects(api, wanted, "default")
+            ]
 
     with QuickCluster(nodes=0) as cluster:
         rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list"]}]

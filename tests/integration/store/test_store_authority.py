@@ -10,7 +10,7 @@ from support.pki.renewed_files import renew
 from support.ports import claim
 from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.store.rpc.net import Connection, Sockets
+from wherry.store.rpc.net import Connection, SocketNetwork
 from wherry.store.rpc.peer_trust import PeerTrust
 
 pytestmark = pytest.mark.usefixtures("real_loop")
@@ -26,7 +26,7 @@ class End:
     def frames(self, frames: list[bytes]) -> None:
         self.got += frames
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         self.ended.set()
 
 
@@ -43,8 +43,8 @@ def test_who_shows_its_certificate_is_not_served_any_more(tmp_path: Path) -> Non
 
     async def main() -> None:
         trust = PeerTrust(both, SystemClock())
-        server = Sockets(server_context(files(new)), None, trust)
-        clients = [Sockets(None, client_context(files(pki))) for pki in (old, new)]
+        server = SocketNetwork(server_context(files(new)), None, trust)
+        clients = [SocketNetwork(None, client_context(files(pki))) for pki in (old, new)]
         endpoint, served = f"127.0.0.1:{claim(1)[0]}", list[End]()
 
         def accept(_connection: Connection) -> End:
@@ -69,7 +69,9 @@ def test_who_shows_its_certificate_is_not_served_any_more(tmp_path: Path) -> Non
             connections[1].send(b"still here")
             while not any(end.got for end in served):
                 await asyncio.sleep(0.01)
-            knowing = Sockets(None, client_context(files(new)), PeerTrust(old.ca, SystemClock()))
+            knowing = SocketNetwork(
+                None, client_context(files(new)), PeerTrust(old.ca, SystemClock())
+            )
             with pytest.raises(ConnectionAbortedError, match="no longer trusted"):
                 await knowing.dial(endpoint, End())
             connections[1].close()

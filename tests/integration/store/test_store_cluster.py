@@ -12,7 +12,7 @@ from support.store.real.process import Processes, cluster
 from support.store.real.recorder import ELECTION_PAUSE_S, leader
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 
 class Writer:
@@ -67,7 +67,7 @@ def test_kill_9_of_the_leader_under_load_loses_nothing() -> None:
             assert len(acknowledged) > 300
             assert max(writer.gap_s for writer in writers) < 60
             for name in processes.names:
-                own = StoreClient([processes.socket(name)], Sockets(), Random(), timeout_s=90)
+                own = StoreClient([processes.socket(name)], SocketNetwork(), Random(), timeout_s=90)
                 found = await own.range(Range(b"/v/", b"/v0", keys_only=True))
                 missing = {b"/v/" + value for value in acknowledged} - {kv.key for kv in found.kvs}
                 assert not missing, f"{name} lost {len(missing)} of {len(acknowledged)}"

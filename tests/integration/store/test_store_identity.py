@@ -7,14 +7,14 @@ import pytest
 
 from support.pki.certificates import TestPki
 from wherry.pki.tls import client_context, server_context
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 
 @pytest.mark.usefixtures("real_loop")
 def test_a_server_with_a_nodes_certificate_is_not_a_store(tmp_path):
     pki = TestPki(tmp_path)
     node = server_context(pki.files("system:node:minio", server=True))
-    network = Sockets(node, client_context(pki.admin()))
+    network = SocketNetwork(node, client_context(pki.admin()))
 
     async def main():
         server = await network.listen("127.0.0.1:0", lambda stream: stream.close())

@@ -10,15 +10,15 @@ from random import Random
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.store.kv import Compare, Put, Range, Target
+from wherry.store.kv import Compare, CompareTarget, Put, Range
 from wherry.store.members.membership import cluster_id
 from wherry.store.mvcc.operation import RangeOp
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.server import StoreServer
 
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.usefixtures("real_loop")
 
 @contextlib.asynccontextmanager
 async def serving(directory: Path) -> AsyncIterator[StoreClient]:
-    disk, network = Directory(directory / "data"), Sockets()
+    disk, network = DirectoryDisk(directory / "data"), SocketNetwork()
     config = RaftConfig("m1", ("m1",), cluster_id(("m1",), "t"))
     link = NetworkLink("m1", config.cluster, {}, network, "127.0.0.1:0", Random(1), "")
     replica = Replica(config, disk, link, SystemClock(), Random(1))
@@ -51,7 +51,9 @@ def test_writes_watches_and_leases(tmp_path: Path) -> None:
             await asyncio.gather(
                 *(store.txn([], [Put(b"/%d" % number, b"", lease)]) for number in range(100))
             )
-            done = await store.txn([Compare(b"/1", Target.VERSION, "=", 1)], [Put(b"/a", b"")])
+            done = await store.txn(
+                [Compare(b"/1", CompareTarget.VERSION, "=", 1)], [Put(b"/a", b"")]
+            )
             assert done.succeeded
             changes: list[tuple[bytes, bool]] = []
             told = 0

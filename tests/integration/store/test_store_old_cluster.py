@@ -10,7 +10,7 @@ from support.store.real.process import cluster
 from wherry.api.errors import ConfigError
 from wherry.machine.backup import old_masters
 from wherry.pki.tls import TlsFiles
-from wherry.store.rpc.probe import NotFound, probe
+from wherry.store.rpc.probe import ProbeFailure, probe
 from wherry.store.tools import old_cluster
 
 
@@ -26,13 +26,15 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
                 return seen[-1]
 
             async def majority() -> str:
-                answers = await old_cluster.ask([processes.rpc("m1")], [processes.tls("admin")])
-                return old_cluster.majority_in(answers, 1)
+                answers = await old_cluster.probe_endpoints(
+                    [processes.rpc("m1")], [processes.tls("admin")]
+                )
+                return old_cluster.describe_running_quorum(answers, 1)
 
             monkeypatch.setattr(old_cluster, "probe", probe_and_thaw)
             processes.send("m1", signal.SIGSTOP)
             assert "still has a quorum" in await majority()
-            assert seen[0] is NotFound.SILENT
+            assert seen[0] is ProbeFailure.SILENT
             asked = len(seen)
             processes.kill("m1")
             assert (await majority(), len(seen)) == ("", asked + 1)
@@ -45,10 +47,12 @@ def test_a_majority_that_hangs_may_come_back(monkeypatch) -> None:
         async with cluster(1) as processes:
             monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
             processes.send("m1", signal.SIGSTOP)
-            answers = await old_cluster.ask([processes.rpc("m1")], [processes.tls("admin")] * 2)
+            answers = await old_cluster.probe_endpoints(
+                [processes.rpc("m1")], [processes.tls("admin")] * 2
+            )
             processes.kill("m1")
-            assert "it hangs and may come back" in old_cluster.majority_in(answers, 1)
-            assert old_cluster.majority_in(answers, 3) == ""
+            assert "it hangs and may come back" in old_cluster.describe_running_quorum(answers, 1)
+            assert old_cluster.describe_running_quorum(answers, 3) == ""
 
     asyncio.run(main())
 
@@ -58,11 +62,11 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
 ) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
-            admin, own = processes.tls("admin"), TlsFiles.of(tmp_path, "apiserver")
+            admin, own = processes.tls("admin"), TlsFiles.for_identity(tmp_path, "apiserver")
             own.cert.parent.mkdir()
             for part in ("cert", "key", "ca"):
                 shutil.copy(getattr(admin, part), getattr(own, part))
-            answers = await old_cluster.ask([processes.rpc("m1")], [admin])
+            answers = await old_cluster.probe_endpoints([processes.rpc("m1")], [admin])
 
             async def earlier_answers(*_):
                 return answers
@@ -70,8 +74,10 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
             def ask(*, force):
                 return asyncio.to_thread(old_masters.ask_old_masters, tmp_path, {}, [], force=force)
 
-            monkeypatch.setattr(old_cluster, "ask", earlier_answers)
-            monkeypatch.setattr(old_cluster, "majority_in", lambda *_: "")  # as one of three
+            monkeypatch.setattr(old_cluster, "probe_endpoints", earlier_answers)
+            monkeypatch.setattr(
+                old_cluster, "describe_running_quorum", lambda *_: ""
+            )  # as one of three
             assert [each.retired for each in (await ask(force=False)).stores] == [{}]
             processes.kill("m1")
             monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)

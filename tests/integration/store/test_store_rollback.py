@@ -26,7 +26,7 @@ from wherry.store.members.membership import (
     PromoteMember,
     cluster_id,
     encode,
-    initial,
+    initial_configuration,
 )
 from wherry.store.rpc.peer import PROTOCOL, Hello
 
@@ -102,12 +102,12 @@ def test_the_first_member_rolled_back_is_stopped_and_its_writes_are_kept(
         assert await grown.keys("m2") == [b"/alone", b"/both", b"/one"]
 
         port = grown.ports["m1"][3]
-        problem = (await health.problems(port) or {})["diverged"]
+        problem = (await health.fetch_problems(port) or {})["diverged"]
         (command,) = re.findall("'wherry (.*?)'", problem)
         dump = await asyncio.to_thread(subprocess.check_output, [*WHERRY, *shlex.split(command)])
         assert b"/astray" in dump
         kept.rename(grown.directory / "elsewhere")
-        assert "diverged" not in (await health.problems(port) or {})
+        assert "diverged" not in (await health.fetch_problems(port) or {})
 
     asyncio.run(main())
 
@@ -146,7 +146,7 @@ def test_only_a_store_of_its_own_authority_stops_a_lone_member(grown: Grown) -> 
         grown.start("m1")
         await grown.put("m1", b"/alone")
         cluster = cluster_id(["m1"])
-        members = encode(initial(cluster, ["m1", "m2"]))
+        members = encode(initial_configuration(cluster, ["m1", "m2"]))
         hello = Hello(PROTOCOL, cluster, "m2", "m1", 2, grown.peer("m2"), members)
         now_s = SystemClock().now()
         store = Subject("system:store", ("system:store",), hosts=("m2",), server=True)

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from support.clusters.kit import QuickCluster
-from wherry.testing.faults.runs import Settings, sweep
+from wherry.testing.faults.runs import SweepSettings, sweep
 
 HEAD = """
 import os, signal, time
@@ -45,7 +45,7 @@ def swept(operator, monkeypatch, tmp_path, **options):
 
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     with QuickCluster(nodes=0) as template:
-        return sweep(template, test, Settings.parse(settle_s=0.3, **options), replay_line=str)
+        return sweep(template, test, SweepSettings.parse(settle_s=0.3, **options), replay_line=str)
 
 
 def run(directory, *command, **variables):

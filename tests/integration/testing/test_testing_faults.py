@@ -15,7 +15,7 @@ from support.clusters.kit import QuickCluster
 from support.faults import app_suite
 from support.faults.app_operator import CONFIG_MAPS, Operator
 from wherry.api.errors import ConfigError
-from wherry.testing.faults.controls import ask
+from wherry.testing.faults.controls import call_injector
 
 MINE = f"{CONFIG_MAPS}?labelSelector=mine"
 
@@ -196,7 +196,7 @@ def test_a_crash_comes_between_two_writes(cluster):
 
 def test_the_sweep_sees_each_custom_object_once(cluster):
     cluster.apply(app_suite.APP)
-    seen = ask(cluster, "settle", timeout_s=0)
+    seen = call_injector(cluster, "settle", timeout_s=0)
     assert [resource for resource, _ in seen["objects"]].count("apps.example.com") == 1
 
 

@@ -12,7 +12,7 @@ from support.waiting import until
 from wherry.api.errors import ConfigError, InternalError
 from wherry.testing import WaitError
 from wherry.testing.faults.fault import Effect, Fault
-from wherry.testing.faults.runs import Run, Series, Settings
+from wherry.testing.faults.runs import SweepRun, SweepSeries, SweepSettings
 
 LATE = ["sh", "-c", 'sleep 1; exec "$@"', "late"]
 """Makes a command slow to start."""
@@ -86,7 +86,7 @@ if not os.path.exists({str(tmp_path / "ended")!r}):
             connection.recv(65536)
     sys.exit(1)
 """
-    Series(Settings()).arm(cluster, Run(Fault(Effect.TEARDOWN)))
+    SweepSeries(SweepSettings()).start_run(cluster, SweepRun(Fault(Effect.TEARDOWN)))
     hook = cluster.forward("system/hook")
     cluster.apply(HOOK)
     cluster.run([sys.executable, "-S", "-c", ending + SERVER, hook.port, hook.cert_dir])

@@ -14,7 +14,7 @@ from support import ROOT
 from support.clusters.kit import QuickCluster
 from support.faults import app_suite, db_operator
 from support.search import sized
-from wherry.testing.faults.runs import Settings, sweep
+from wherry.testing.faults.runs import SweepSettings, sweep
 
 PAGE = (ROOT / "docs/faults.md").read_text()
 APP = "apps.example.com default"
@@ -64,7 +64,7 @@ def swept(template, tmp_path, monkeypatch):
                 return str(error)
             return ""
 
-        settings = Settings.parse(**{"settle_s": 0.2, "timeout_s": 30} | options)
+        settings = SweepSettings.parse(**{"settle_s": 0.2, "timeout_s": 30} | options)
         return sweep(template, test, settings, replay_line=str, jobs=2)
 
     return run
@@ -101,7 +101,7 @@ def test_a_process_that_is_done_is_not_started_again(template):
         db_operator.scenario(cluster, "")
         return ""
 
-    settings = Settings.parse(replay="teardown", settle_s=0.2)
+    settings = SweepSettings.parse(replay="teardown", settle_s=0.2)
     assert sweep(template, test, settings, replay_line=str).failure == ""
 
 

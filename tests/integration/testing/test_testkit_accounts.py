@@ -29,8 +29,8 @@ print(answer["status"]["userInfo"]["username"], open("{FILES}/namespace").read()
 ENTER = """
 import ctypes, os, subprocess, sys
 from pathlib import Path
-from wherry.testing.in_pod import InPod
-from wherry.testing.processes import Process
+from wherry.testing.in_pod import InPodEnvironment
+from wherry.testing.processes import OperatorProcess
 
 if os.geteuid() == 0:
     os.setgid(4321), os.setuid(4321)
@@ -39,8 +39,8 @@ if sys.argv[2] == "refused":
     ctypes.CDLL = lambda *_, **__: None  # a C library without the calls
 work = Path(sys.argv[1])
 script = 'id -u; echo "$KUBERNETES_SERVICE_PORT"; cat $0/namespace; echo; ls -d /var/run/lock/'
-process = Process(["sh", "-c", script, sys.argv[3]], {"PATH": "/usr/bin:/bin"}, "/", work / "out", "")
-process.in_pod = InPod(work / "files", 1234)
+process = OperatorProcess(["sh", "-c", script, sys.argv[3]], {"PATH": "/usr/bin:/bin"}, "/", work / "out", "")
+process.in_pod = InPodEnvironment(work / "files", 1234)
 process.in_pod.write("token", "system", b"")
 process.start()
 os.waitpid(process.pid, 0)

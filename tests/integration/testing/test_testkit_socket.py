@@ -17,7 +17,7 @@ from support.waiting import until
 from wherry.api.errors import StatusError
 from wherry.testing import Client
 from wherry.testing.command.protocol import CALLS, MAX_LINE_BYTES
-from wherry.testing.command.server import Server
+from wherry.testing.command.server import SessionServer
 
 SECRETS = "/api/v1/namespaces/default/secrets"
 
@@ -54,7 +54,7 @@ class Connection:
 def connect(template, cluster):  # noqa: F811
     with ExitStack() as stack:
         path = Path(stack.enter_context(tempfile.TemporaryDirectory()), "socket")
-        stack.enter_context(closing(Server(path, cluster, template.fork)))
+        stack.enter_context(closing(SessionServer(path, cluster, template.fork)))
         yield lambda: stack.enter_context(closing(Connection(path)))
 
 

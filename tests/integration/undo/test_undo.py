@@ -27,8 +27,8 @@ from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.undo.plan import make_plan
-from wherry.undo.read import read_situation
-from wherry.undo.write import Writer
+from wherry.undo.read import read_undo_state
+from wherry.undo.write import PlanWriter
 
 FENCED = {"metadata": {"labels": {"wherry.io/fenced": "true"}}}
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
@@ -236,13 +236,13 @@ def test_change_made_meanwhile_is_not_overwritten(shop, change):
     if change == "create":
         shop.delete("cm/a")
 
-    async def undo() -> Writer:
+    async def undo() -> PlanWriter:
         async with RestApi(load(shop.kubeconfig)) as api:
             plan = make_plan(
-                await read_situation(api, Ref(k.CONFIG_MAP, "a", shop.name), "", print)
+                await read_undo_state(api, Ref(k.CONFIG_MAP, "a", shop.name), "", print)
             )
             await asyncio.to_thread(shop.apply, config_map("a", v="meanwhile"))
-            await (writer := Writer(api, plan, print)).perform(plan.steps)
+            await (writer := PlanWriter(api, plan, print)).perform(plan.steps)
             return writer
 
     assert "somebody has changed it" in str(asyncio.run(undo()).failed)

@@ -13,13 +13,13 @@ from support.clusters.undo import config_map, new_shop, secret
 from wherry.cli.main import wherry
 from wherry.store.kv import Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.testing.client import Client
 
 
 def compact(directory):
     async def run():
-        store = StoreClient([f"unix://{directory}/store.sock"], Sockets(), Random())
+        store = StoreClient([f"unix://{directory}/store.sock"], SocketNetwork(), Random())
         try:
             await store.compact((await store.range(Range(b"none"))).revision)
         finally:

@@ -18,10 +18,10 @@ from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
-from wherry.dns.dns import Dns, DnsConfig
+from wherry.dns.dns import DnsConfig, DnsServer
 from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
-from wherry.host.file import DiskFile, File, MemoryFile
+from wherry.host.file import AtomicFile, DiskFile, MemoryFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.nft import NftCommand
 from wherry.host.thread import HostError
@@ -31,18 +31,20 @@ ADDRESS = "10.96.0.10"
 WEB = "web.default.svc.cluster.local"
 
 
-def dns_of(place: Place, api: FakeApi, state: File) -> tuple[Dns, SocketListener]:
+def dns_of(place: Place, api: FakeApi, state: AtomicFile) -> tuple[DnsServer, SocketListener]:
     iptables = IptablesCommand(place.thread)
     nft = NftCommand(place.thread)
     listener = SocketListener(place.thread, [(ADDRESS, 53)], iptables=iptables, nft=nft)
     upstream = SocketUpstream(place.thread, lambda: [("192.168.77.2", 53)], Random(1), timeout_s=10)
     config, clock = DnsConfig(servers=(ADDRESS,)), SystemClock()
-    dns = Dns(config, api, listener, upstream, state, Random(1), settings=MemoryFile(), clock=clock)
+    dns = DnsServer(
+        config, api, listener, upstream, state, Random(1), settings=MemoryFile(), clock=clock
+    )
     return dns, listener
 
 
 @asynccontextmanager
-async def running(place: Place, api: FakeApi, state: File) -> AsyncIterator[Dns]:
+async def running(place: Place, api: FakeApi, state: AtomicFile) -> AsyncIterator[DnsServer]:
     async with asyncio.TaskGroup() as tasks:
         dns, listener = dns_of(place, api, state)
         task = tasks.create_task(dns.run())
@@ -57,8 +59,8 @@ async def is_serving(listener: SocketListener) -> bool:
     return listener.serving
 
 
-async def known(dns: Dns) -> bool:
-    return dns.not_ready() is None
+async def known(dns: DnsServer) -> bool:
+    return dns.not_ready_reason() is None
 
 
 async def dig(place: Place, *words: str) -> str:

@@ -23,7 +23,7 @@ from support.clusters.watched import API_ADDRESS, MASTERS, Owner
 from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.pki.certificates import CA_DAYS, create_ca
-from wherry.pki.trust import read
+from wherry.pki.trust import parse_certificates
 
 Story = Generator[None, str, None]
 BEFORE_RECORDS = released.THIRD
@@ -386,7 +386,9 @@ def rotation(o: Owner) -> Story:
 @state("the authority expires in a month", "m1", "ca.crt expires in 29 days")
 def authority_ends(o: Owner) -> Story:
     key = (o.made.data("m1") / "pki/ca.key").read_bytes()
-    name = read((o.made.data("m1") / "pki/ca.crt").read_bytes())[0].subject.rfc4514_string()
+    name = parse_certificates((o.made.data("m1") / "pki/ca.crt").read_bytes())[
+        0
+    ].subject.rfc4514_string()
     began_s = SystemClock().now() - (CA_DAYS - 30) * 86_400
     old = create_ca(name.removeprefix("CN="), now_s=began_s, key_pem=key).certificate
     for master in MASTERS:

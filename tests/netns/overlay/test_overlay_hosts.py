@@ -22,7 +22,7 @@ from wherry.overlay.devices import vtep_mac
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.packets import SocketPackets
+from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.plan import HostOptions
 
 
@@ -53,7 +53,7 @@ class Node:
             api,
             self.kernel,
             {4: IptablesCommand(place.thread)},
-            SocketPackets(place.thread),
+            SocketPacketSender(place.thread),
             files,
             self.events,
             SystemClock(),
@@ -61,7 +61,7 @@ class Node:
         )
 
     async def ready(self) -> bool:
-        return self.overlay.not_ready() is None
+        return self.overlay.not_ready_reason() is None
 
     async def run(self) -> None:
         try:

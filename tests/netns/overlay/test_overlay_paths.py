@@ -11,18 +11,18 @@ import pytest
 from support.network.netns_lab import Lab, lab
 from support.network.overlay_hosts import programmed
 from support.waiting import eventually
-from wherry.host.addresses import ipv6_beside
+from wherry.host.addresses import ipv6_of_same_interface
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.ruleset import diff
 from wherry.host.thread import HostError
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.packets import SocketPackets
-from wherry.overlay.plan import OWNED_CHAINS, Plan
-from wherry.overlay.probe import paths, probe
+from wherry.overlay.packets import SocketPacketSender
+from wherry.overlay.plan import OWNED_CHAINS, HostNetworkPlan
+from wherry.overlay.probe import paths_to_probe, probe
 
 
-async def both(made: Lab, **options) -> list[Plan]:
+async def both(made: Lab, **options) -> list[HostNetworkPlan]:
     return [await programmed(made, number, **options) for number in (1, 2)]
 
 
@@ -85,7 +85,7 @@ def test_a_new_pod_wakes_nobody_but_a_change_of_the_underlay_does(tmp_path: Path
             )
             events = NetlinkEvents(host.thread)
             async with asyncio.TaskGroup() as tasks:
-                changed = tasks.create_task(events.changed())
+                changed = tasks.create_task(events.wait_for_change())
                 await made.add_pod(host, conflist, "p1")
                 assert not changed.done()
                 await host.sh("ip", "link", "set", "eth0", "mtu", "1400")
@@ -101,15 +101,15 @@ def test_the_underlay_is_found_and_keeps_accepting_router_advertisements(tmp_pat
             (host,) = made.hosts
             await host.sh("ip", "addr", "add", "fd00:1::1/64", "dev", "eth0", "preferred_lft", "0")
             await host.sh("ip", "route", "add", "default", "via", "fd00:77::99")
-            assert await host.call(ipv6_beside, host.address) == host.address6
+            assert await host.call(ipv6_of_same_interface, host.address) == host.address6
             kernel = NetlinkKernel(host.thread)
             stack.push_async_callback(kernel.close)
-            await kernel.prepare(await kernel.underlay("eth0", "", 6))
+            await kernel.enable_forwarding(await kernel.find_underlay("eth0", "", 6))
             assert await host.sh("sysctl", "-n", "net.ipv6.conf.eth0.accept_ra") == "2\n"
-            nat = await kernel.underlay("eth0", "203.0.113.1")
+            nat = await kernel.find_underlay("eth0", "203.0.113.1")
             assert (str(nat.address.ip), str(nat.public_ip)) == (host.address, "203.0.113.1")
             with pytest.raises(HostError, match="set --iface"):
-                await kernel.underlay("", "203.0.113.1")
+                await kernel.find_underlay("", "203.0.113.1")
 
     asyncio.run(main())
 
@@ -125,11 +125,14 @@ def test_the_probe_names_each_fault_and_repairs_checksums(tmp_path: Path) -> Non
         async with lab(tmp_path, 2) as made:
             host, other = made.hosts
             await other.sh("sysctl", "net.ipv4.icmp_ratemask=0")  # the test does not pause
-            ipv4, ipv6 = paths((await both(made, dual=True))[0])
-            patient, packets = SocketPackets(host.thread, 30), SocketPackets(host.thread, 0.03)
+            ipv4, ipv6 = paths_to_probe((await both(made, dual=True))[0])
+            patient, packets = (
+                SocketPacketSender(host.thread, 30),
+                SocketPacketSender(host.thread, 0.03),
+            )
             for path in (ipv4, ipv6):
                 assert await probe(path, patient) is None
-                assert await patient.datagram(path.peer.subnet[1], offload=False)
+                assert await patient.probe_udp(path.peer.subnet[1], offload=False)
 
             async def found_with(rule: str) -> str:
                 chain = f"chain in {{ type filter hook input priority -1; {rule}; }}"
@@ -146,7 +149,7 @@ def test_the_probe_names_each_fault_and_repairs_checksums(tmp_path: Path) -> Non
             assert "switched off tx-checksum-ip-generic on flannel.1" in await found_with(checks)
             assert await found_with(checks) == ""
             assert "set Backend.MTU to 1400 " in await found_with("ip length > 1400 drop")
-            ipv4, _ = paths((await both(made, dual=True, mtu=1400))[0])
+            ipv4, _ = paths_to_probe((await both(made, dual=True, mtu=1400))[0])
             assert await found_with("ip length > 1400 drop") == ""
 
     asyncio.run(main())

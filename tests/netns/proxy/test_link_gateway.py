@@ -18,11 +18,11 @@ from support.network.netns_lab import Place, lab
 from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.objects.cluster_link import CLUSTER_LINK, NAME, NAMESPACE, OWN_KEY
-from wherry.cli.cluster import _new_key, _public
+from wherry.cli.cluster import _derive_public_key, _generate_private_key
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.proxy.link import wireguard
-from wherry.proxy.link.gateway import Gateway
+from wherry.proxy.link.gateway import LinkGateway
 
 pytestmark = pytest.mark.needs("wg", "wireguard-go", "nft")
 ID = "0000000000000001"
@@ -84,7 +84,7 @@ class Cluster:
         host = self.host
         await host.sh("ip", "addr", "add", f"{POD}/32", "dev", "eth0")
         await host.sh("ip", "route", "add", "10.96.0.0/12", "dev", "eth0")
-        gateway = Gateway(
+        gateway = LinkGateway(
             host.name,
             "10.244.0.0/16",
             self.checkpoint,
@@ -106,24 +106,31 @@ def test_from_the_token_to_the_end_of_a_link(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 3) as made, AsyncExitStack() as stack:
             east, west, former = (Cluster(host, tmp_path) for host in made.hosts)
-            east_key, west_key, token_key = _new_key(), _new_key(), _new_key()
-            invitation = {"publicKey": _public(token_key), "expires": "2999-01-01T00:00:00Z"}
+            east_key, west_key, token_key = (
+                _generate_private_key(),
+                _generate_private_key(),
+                _generate_private_key(),
+            )
+            invitation = {
+                "publicKey": _derive_public_key(token_key),
+                "expires": "2999-01-01T00:00:00Z",
+            }
             await east.create({"listenPort": 51830, "invitation": invitation}, {OWN_KEY: east_key})
             dialing = {
                 "endpoints": [f"{east.host.address}:51830"],
-                "peerPublicKey": _public(east_key),
+                "peerPublicKey": _derive_public_key(east_key),
             }
             await west.create(dialing, {OWN_KEY: west_key, ID: token_key})
             await stack.enter_async_context(east.running("east"))
             await east.reports("address")
             await stack.enter_async_context(west.running("west"))
 
-            assert await east.reports("claimedKey") == _public(west_key)
+            assert await east.reports("claimedKey") == _derive_public_key(west_key)
             assert "peer" not in west.status, "the token's key learns nothing"
             assert "62000" not in await east.host.sh("nft", "list", "ruleset"), (
                 "and reaches nothing"
             )
-            await east.patch("spec", peerPublicKey=_public(west_key), invitation=None)
+            await east.patch("spec", peerPublicKey=_derive_public_key(west_key), invitation=None)
             await west.gets("10.96.0.80", 80, f"east {DIALER}")
             await east.gets("10.96.0.80", 80, f"west {LISTENER}")
             for cluster in (east, west):

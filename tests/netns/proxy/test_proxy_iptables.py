@@ -14,11 +14,11 @@ from wherry.host.ruleset import Chain, RuleSet, diff
 from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS
 from wherry.overlay.plan import HostOptions, host_rules
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables.render import OWNED_CHAINS, render
 
 PORTALS = every_feature("IPv4")
-FACTS = Facts(cluster_cidr="10.244.0.0/16", localnet=True)
+FACTS = RuleSettings(cluster_cidr="10.244.0.0/16", localnet=True)
 
 
 async def apply(iptables: Iptables, rules: RuleSet, owned: tuple[str, ...]) -> list[str]:

@@ -14,7 +14,7 @@ from support.network.netns_lab import Place, lab
 from support.objects.portals import FACTS, every_feature
 from wherry.host.thread import HostThread
 from wherry.proxy.limits import ConntrackLimits
-from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes
+from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes
 from wherry.proxy.node_host import ROUTE_LOCALNET, NetlinkNodeHost
 
 SWEEP = re.compile(r"add table|(flush|delete) .* (hairpin-.*|(service|endpoints)-[a-z]+-\d+)$")
@@ -43,7 +43,7 @@ def test_updates_leave_nothing_to_repair(tmp_path, monkeypatch, mode, many, fami
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
             with closing(Recorded(made.hosts[0].name)) as host:
-                proxier, facts = proxiers(host, mode, [family])[family], FACTS[family]
+                proxier, facts = create_proxiers(host, mode, [family])[family], FACTS[family]
                 old = every_feature(family)
                 await proxier.sync(old, facts)
                 for new in (*(every_feature(family, n) for n in (7, 2, 0, 3)), old[4:], []):
@@ -77,7 +77,7 @@ def test_a_damaged_table_is_repaired(tmp_path: Path, damage: str) -> None:
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
             (host,) = made.hosts
-            proxier = proxiers(host.thread, "nftables")["IPv4"]
+            proxier = create_proxiers(host.thread, "nftables")["IPv4"]
             await proxier.sync(every_feature("IPv4"), FACTS["IPv4"])
             whole = await content(host)
             await host.sh("nft", damage)
@@ -110,7 +110,7 @@ def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> Non
         return await host.sh("sh", "-ec", f"{saves}; nft list tables; ip route; ip -6 route")
 
     async def program(host: Place, mode: str, variant: str = "") -> None:
-        for family, proxier in proxiers(host.thread, mode, FACTS, variant).items():
+        for family, proxier in create_proxiers(host.thread, mode, FACTS, variant).items():
             await proxier.sync(every_feature(family), FACTS[family])
             await NetlinkNodeHost(host.thread).prepare(FACTS[family].service_cidr)
 
@@ -119,7 +119,7 @@ def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> Non
             (host,) = made.hosts
             await host.sh("iptables", "-A", "FORWARD", "-s", "203.0.113.77", "-j", "DROP")
             await program(host, "iptables", "nft")
-            await NetlinkNodeHost(host.thread).tune(localnet=True)
+            await NetlinkNodeHost(host.thread).tune_sysctls(localnet=True)
             await program(host, "nftables")
             await remove_other_modes(host.thread, "nftables")
             assert "KUBE-" not in await state(host)
@@ -146,7 +146,7 @@ def test_only_loopback_addresses_reach_loopback(tmp_path: Path, mode: str) -> No
         async with lab(tmp_path, 1) as made:
             (host,) = made.hosts
             await host.call(connect, host.address, 60)
-            await proxiers(host.thread, mode)["IPv4"].sync([], FACTS["IPv4"])
+            await create_proxiers(host.thread, mode)["IPv4"].sync([], FACTS["IPv4"])
             await host.call(connect, "127.0.0.2", 60)
             with pytest.raises(TimeoutError):
                 await host.call(connect, host.address, 0.2)
@@ -159,7 +159,7 @@ def test_conntrack_timeouts_are_set(tmp_path: Path) -> None:
         async with lab(tmp_path, 1) as made:
             (host,) = made.hosts
             limits = ConntrackLimits(conntrack_max_per_core=0)  # the size is the whole machine's
-            await NetlinkNodeHost(host.thread, limits=limits).tune(localnet=False)
+            await NetlinkNodeHost(host.thread, limits=limits).tune_sysctls(localnet=False)
             name = "net.netfilter.nf_conntrack_tcp_timeout"
             found = await host.sh("sysctl", "-n", f"{name}_established", f"{name}_close_wait")
             assert found.split() == ["86400", "3600"]

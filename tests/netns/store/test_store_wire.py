@@ -12,7 +12,7 @@ from wherry.pki.tls import client_context
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 pytestmark = pytest.mark.needs("tcpdump")
 SECRET = b"correct-horse-battery-staple"
@@ -27,7 +27,7 @@ def doors(processes: Processes) -> list[int]:
 async def write_everywhere(processes: Processes) -> None:
     tls = processes.tls("admin")
     for name in processes.names:
-        network = Sockets(client_tls=client_context(tls))
+        network = SocketNetwork(client_tls=client_context(tls))
         client = StoreClient([processes.rpc(name)], network, Random())
         etcd = EtcdStore([processes.etcd(name)], Random(), tls=tls)
         for store in (client, etcd):

@@ -20,11 +20,11 @@ class FakeMounter:
     def __init__(self) -> None:
         self.mounted: dict[Path, Any] = {}
 
-    def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
+    def mount_tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
         path.mkdir(parents=True, exist_ok=True)
         self.mounted[path] = size_bytes
 
-    hugetlbfs = tmpfs
+    mount_hugetlbfs = mount_tmpfs
 
     def bind(self, source: Path, path: Path) -> None:
         self.mounted[path] = source.resolve()

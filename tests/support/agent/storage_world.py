@@ -36,7 +36,7 @@ def with_masters(play: Play, story: Any, csi_drivers: dict[str, str] | None = No
             await m.until(NODE, lambda nodes: nodes and not nodes[0]["spec"].get("taints"))
             await story(world, m)
             await eventually(lambda: not any((root / "pods").iterdir()))
-            assert LinuxMounter().below(root) == [root / "secrets"]
+            assert LinuxMounter().mount_points_under(root) == [root / "secrets"]
             await restart(world, fake)
 
     play(scenario)

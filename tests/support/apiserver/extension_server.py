@@ -16,12 +16,12 @@ import orjson
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
-from wherry.apiserver.tunnel.streams import relay
+from wherry.apiserver.tunnel.streams import relay_streams
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits
-from wherry.http.client import Connection
-from wherry.http.message import Handler, Query, Reply, Request, Tunnel, Upgrade
+from wherry.http.client import ClientConnection
+from wherry.http.message import Handler, QueryParameters, Reply, Request, Tunnel, Upgrade
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 
@@ -66,7 +66,7 @@ class Agent:
         self.restarting: set[str] = set()
         """The nodes whose agents refuse connections."""
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         if address.node in self.restarting:
             raise BadGatewayError(f"error dialing backend: {address.node}: connection refused")
         return await _loopback(self.port)
@@ -76,17 +76,17 @@ class Agent:
         self.dialled.append(path)
 
         async def run(tunnel: Tunnel) -> None:
-            pod = await _loopback(int(Query(query).text("port")))
+            pod = await _loopback(int(QueryParameters(query).text("port")))
             try:
                 await tunnel.write(b"HTTP/1.1 101 Switching Protocols\r\n\r\n")
-                await relay(tunnel, pod)
+                await relay_streams(tunnel, pod)
             finally:
                 pod.writer.close()
 
         return Upgrade(run)
 
 
-async def _loopback(port: int) -> Connection:
+async def _loopback(port: int) -> ClientConnection:
     return await TcpDialer().dial(AgentAddress("", "127.0.0.1", port))
 
 

@@ -8,7 +8,7 @@ import orjson
 
 from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.patch import merge_patch
-from wherry.http.message import Query, Reply, Request, Response, Stream
+from wherry.http.message import QueryParameters, Reply, Request, Response, StreamingResponse
 
 Json = dict[str, Any]
 FLUNDER = Kind("wardle.example.test", "v1", "Flunder", "flunders")
@@ -55,12 +55,12 @@ class FlunderServer:
 
     async def __call__(self, request: Request) -> Reply:
         path, _, raw_query = request.target.partition("?")
-        query, parts = Query(raw_query), path.split("/")[4:]
+        query, parts = QueryParameters(raw_query), path.split("/")[4:]
         if not parts:
             resource = {"name": "flunders", "kind": "Flunder", "namespaced": True, "verbs": VERBS}
             return _json({"resources": [resource]})
         if query.flag("watch"):
-            return Stream(self._watch(int(query.text("resourceVersion", "0"))))
+            return StreamingResponse(self._watch(int(query.text("resourceVersion", "0"))))
         if len(parts) == 4:
             return self._object(request, parts[1], parts[3])
         items = [obj for (at, _), obj in self.objects.items() if parts[1:2] in ([], [at])]

@@ -15,9 +15,9 @@ from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent import TcpDialer
-from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.apiserver.tunnel.usage import ResourceMetricsApi
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.kinds.catalogue import Catalogue
@@ -35,8 +35,8 @@ class Door:
             self.gate,
             catalogue=Catalogue(),
             clock=SystemClock(),
-            metrics=Metrics(self.counted),
-            usage=NodeUsage(self.verbs, self.gate, TcpDialer(), keep_s=60.0),
+            metrics=RequestMetrics(self.counted),
+            usage=ResourceMetricsApi(self.verbs, self.gate, TcpDialer(), keep_s=60.0),
         )
         tls = pki.files("kube-apiserver", server=True)
         self.server = GrpcServer(service, host="127.0.0.1", port=port, tls=tls)

@@ -8,8 +8,8 @@ from typing import Any
 import orjson
 
 from wherry.api.errors import NotFoundError
-from wherry.http.bounds import Flight, Holdings
-from wherry.http.connection import Connection
+from wherry.http.bounds import BufferBudget, InFlightLimiter
+from wherry.http.connection import ServerConnection
 from wherry.http.message import (
     Handler,
     Limits,
@@ -25,7 +25,7 @@ POST = b"POST %b HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 class Wire(asyncio.Transport):
     """A transport in memory; `sent` is what the client has got."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: ServerConnection) -> None:
         super().__init__()
         self.connection = connection
         self.sent = b""
@@ -74,8 +74,8 @@ class FakeHost:
     def __init__(self, handler: Handler, limits: Limits, tasks: asyncio.TaskGroup) -> None:
         self.handler = handler
         self.limits = limits
-        self.flight = Flight(limits, lambda request: request.target == "/watch")
-        self.holdings = Holdings(limits.held_bytes)
+        self.flight = InFlightLimiter(limits, lambda request: request.target == "/watch")
+        self.holdings = BufferBudget(limits.held_bytes)
         self.draining = False
         self.now = 0.0
         self.date = "now"
@@ -83,10 +83,10 @@ class FakeHost:
         self.gone = 0
         self._tasks = tasks
 
-    def opened(self, connection: Connection) -> asyncio.Task[None]:
+    def on_connection_opened(self, connection: ServerConnection) -> asyncio.Task[None]:
         return self._tasks.create_task(connection.serve())
 
-    def closed(self, connection: Connection) -> None:
+    def on_connection_closed(self, connection: ServerConnection) -> None:
         self.gone += 1
 
 
@@ -98,7 +98,7 @@ async def settle() -> None:
 
 def scenario(
     handler: Handler,
-    story: Callable[[Wire, Connection, FakeHost], Awaitable[None]],
+    story: Callable[[Wire, ServerConnection, FakeHost], Awaitable[None]],
     limits: Limits = Limits(),  # noqa: B008
 ) -> None:
     """Tell a story of one connection, whose requests `handler` answers."""
@@ -106,7 +106,7 @@ def scenario(
     async def main() -> None:
         async with asyncio.TaskGroup() as tasks:
             host = FakeHost(handler, limits, tasks)
-            connection = Connection(host)
+            connection = ServerConnection(host)
             wire = Wire(connection)
             connection.connection_made(wire)
             await settle()

@@ -10,11 +10,11 @@ import orjson
 import yaml
 
 from support.apiserver.registry_world import World
-from wherry.addons.mesh.identity.lead import lead
+from wherry.addons.mesh.identity.lead import run_identity_controllers
 from wherry.api import kinds
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.addons import installed
+from wherry.machine.addons import installed_addons
 
 ENABLED = {"name": "shop", "labels": {"istio-injection": "enabled"}}
 
@@ -28,9 +28,9 @@ async def prepare(w: World) -> None:
     await w.create(kinds.NODE, name="n1")
     await w.create(kinds.NAMESPACE, name="kube-system")
     await w.create(kinds.NAMESPACE, metadata=dict(ENABLED))
-    text = (installed()["mesh"] / "manifests/injection.yaml").read_text()
+    text = (installed_addons()["mesh"] / "manifests/injection.yaml").read_text()
     for obj in yaml.safe_load_all(text.replace("$image", "envoy")):
-        row = w.registry.catalogue.find(obj["apiVersion"], obj["kind"])
+        row = w.registry.catalogue.find_by_api_kind(obj["apiVersion"], obj["kind"])
         await w.api.create(row.kind, orjson.dumps(obj), obj["metadata"].get("namespace", ""))
 
 
@@ -49,7 +49,7 @@ async def running(*runs: Awaitable[None]) -> AsyncIterator[None]:
 
 
 def leader(w: World, stands_back: Callable[[], Awaitable[bool]] = _no) -> Awaitable[None]:
-    return lead(w.api, w.clock, Random(1), stands_back)
+    return run_identity_controllers(w.api, w.clock, Random(1), stands_back)
 
 
 async def create_pod(

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.authentication.certified import Certified
-from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
+from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.gate import AuthorizationDecision
+from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 from wherry.pki.certificates import identity
 
 
@@ -23,7 +23,7 @@ class OpenGate:
         self.expired: set[str] = set()
         self.until_s = float("inf")
         self.shut = False
-        self.asked: list[Attributes] = []
+        self.asked: list[RequestAttributes] = []
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         if certificate is not None:
@@ -35,20 +35,24 @@ class OpenGate:
             return self.tokens[token]
         raise UnauthorizedError("Unauthorized")
 
-    def certified(self, certificate: bytes) -> Certified | None:
-        return Certified(User(*identity(certificate)), until_s=self.until_s)
+    def certificate_user(self, certificate: bytes) -> CertificateUser | None:
+        return CertificateUser(User(*identity(certificate)), until_s=self.until_s)
 
-    async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
+    async def review_token(
+        self, token: str, audiences: Sequence[str]
+    ) -> tuple[User, tuple[str, ...]]:
         return await self.authenticate(None, token), tuple(audiences)
 
-    def checks(self) -> dict[str, str]:
+    def readiness_checks(self) -> dict[str, str]:
         return {}
 
-    def decide(self, user: User, attributes: Attributes) -> Decision:
+    def authorize(self, user: User, attributes: RequestAttributes) -> AuthorizationDecision:
         if user is ANONYMOUS and attributes.name != "cluster-info":
-            return Decision(allowed=False)
+            return AuthorizationDecision(allowed=False)
         self.asked.append(attributes)
-        return Decision(not self.shut and (user.name, attributes.verb) not in self.forbidden)
+        return AuthorizationDecision(
+            not self.shut and (user.name, attributes.verb) not in self.forbidden
+        )
 
-    def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
+    def rules_for_user(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
         return [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}], []

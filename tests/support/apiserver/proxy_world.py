@@ -15,7 +15,7 @@ from wherry.api.errors import StatusError
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Reply, Request, Response, Upgrade
-from wherry.http.client import Connection
+from wherry.http.client import ClientConnection
 from wherry.http.message import TEXT, status_response
 from wherry.pki.tls import server_context
 
@@ -32,7 +32,7 @@ class Direct:
     backend: ScriptedServer
     asked: list[AgentAddress] = field(default_factory=list)
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         self.asked.append(address)
         return await TcpDialer().dial(AgentAddress("", "127.0.0.1", self.backend.port))
 

@@ -17,8 +17,8 @@ from support.apiserver.http_answer import Answer, parse, refusal
 from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
-from wherry.apiserver.metrics import Metrics
-from wherry.apiserver.rest.documents import Documents
+from wherry.apiserver.metrics import RequestMetrics
+from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
@@ -47,11 +47,11 @@ class RestFront:
         door = RestHandler(
             self.verbs,
             self.gate,
-            Documents(DISCOVERY, OPENAPI, clock=clock, checks=dict),
+            NonResourceHandler(DISCOVERY, OPENAPI, clock=clock, checks=dict),
             catalogue=CATALOGUE,
             dialer=TlsDialer(lambda: client_context(us, check_hostname=False)),
             clock=clock,
-            metrics=Metrics(CollectorRegistry()),
+            metrics=RequestMetrics(CollectorRegistry()),
             direct=direct,
             rng=Random(1),
         )

@@ -11,13 +11,13 @@ from support.apiserver.documents import CATALOGUE, DISCOVERY, OPENAPI
 from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
-from wherry.apiserver.metrics import Metrics
-from wherry.apiserver.rest.documents import Documents
+from wherry.apiserver.metrics import RequestMetrics
+from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.tunnel.agent import AgentAddress
 from wherry.apiserver.verbs import User
-from wherry.http.client import Connection
-from wherry.http.message import Peer, Reply, Request, Response
+from wherry.http.client import ClientConnection
+from wherry.http.message import RemoteClient, Reply, Request, Response
 
 TOKEN = "t"
 NOW = 1_790_000_000.0
@@ -44,7 +44,7 @@ class StoppedClock:
 
 
 class NoAgents:
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         raise AssertionError("nobody is to be called")
 
 
@@ -60,7 +60,7 @@ class World:
         self.broken: dict[str, str] = {"store": ""}
         clock, registry = StoppedClock(), CollectorRegistry()
         self.registry = registry
-        documents = Documents(
+        documents = NonResourceHandler(
             DISCOVERY,
             OPENAPI,
             clock=clock,
@@ -75,7 +75,7 @@ class World:
             catalogue=CATALOGUE,
             dialer=NoAgents(),
             clock=clock,
-            metrics=Metrics(registry),
+            metrics=RequestMetrics(registry),
             watch_s=lambda: 1234.5,
         )
 
@@ -86,7 +86,9 @@ class World:
         if token:
             sent["authorization"] = f"Bearer {token}"
         raw = body if isinstance(body, bytes) else orjson.dumps(body)
-        return await self.door(Request(method, target, sent, list(sent.items()), raw, Peer()))
+        return await self.door(
+            Request(method, target, sent, list(sent.items()), raw, RemoteClient())
+        )
 
     async def get(self, target: str, **headers: str) -> Response:
         return answer(await self.ask("GET", target, **headers))

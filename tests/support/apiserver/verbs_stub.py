@@ -11,10 +11,10 @@ from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
-    Page,
+    ListPage,
     Push,
     WatchOptions,
-    Written,
+    WriteResult,
 )
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.kinds.resource import Resource
@@ -69,7 +69,7 @@ class StubVerbs:
         await self._enter(request, "get", plural, namespace, name, request.subresource, revision)
         return self._bytes(request.resource, (plural, namespace, name))
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         resource, namespace = request.resource, request.namespace
         await self._enter(request, "list", resource.kind.plural, namespace, options)
         found = [
@@ -77,7 +77,7 @@ class StubVerbs:
             for (plural, ns, _), obj in sorted(self.objects.items())
             if plural == resource.kind.plural and namespace in ("", ns)
         ]
-        return Page(found, self.revision)
+        return ListPage(found, self.revision)
 
     async def watch(
         self, request: ApiRequest, options: WatchOptions, push: Push | None = None
@@ -94,34 +94,34 @@ class StubVerbs:
         finally:
             self.watching -= 1
 
-    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> WriteResult:
         resource, namespace = request.resource, request.namespace
         await self._enter(request, "create", *where(request), request.subresource)
         key = (resource.kind.plural, namespace, obj["metadata"]["name"])
         if key in self.objects:
             raise AlreadyExistsError("it is there", name=key[2], kind=resource.kind.plural)
-        return Written(self._put(resource, namespace, obj), created=True)
+        return WriteResult(self._put(resource, namespace, obj), created=True)
 
-    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> WriteResult:
         await self._enter(request, "update", *where(request), request.subresource)
-        return Written(self._put(request.resource, request.namespace, obj))
+        return WriteResult(self._put(request.resource, request.namespace, obj))
 
-    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> WriteResult:
         _, namespace, name = where(request)
         await self._enter(request, "patch", namespace, name, patch, patch_type, request.subresource)
-        return Written(self._bytes(request.resource, where(request)))
+        return WriteResult(self._bytes(request.resource, where(request)))
 
-    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> WriteResult:
         key = where(request)
         await self._enter(request, "delete", *key, options)
         raw = self._bytes(request.resource, key)
         if not request.dry_run:
             del self.objects[key]
-        return Written(raw, deleted=True)
+        return WriteResult(raw, deleted=True)
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
-    ) -> Page:
+    ) -> ListPage:
         await self._enter(request, "delete_collection", request.namespace, selection, options)
         return await self.list(request, selection)
 

@@ -12,10 +12,10 @@ from prometheus_client import CollectorRegistry
 from support.apiserver.open_gate import OpenGate
 from support.pki.certificates import TestPki
 from wherry.api.clock import Clock
-from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.access.gate import AuthGate
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
@@ -65,7 +65,7 @@ async def running_apiserver(
     dialer: Any = None,
     front_proxy: FrontProxyFlags | None = None,
     clock: Clock | None = None,
-    access: Callable[[Registry], Gate] | None = None,
+    access: Callable[[Registry], AuthGate] | None = None,
     audit: AuditLog | None = None,
     fairness: bool = False,
     counted: CollectorRegistry | None = None,
@@ -96,7 +96,7 @@ async def running_apiserver(
         clock=clock,
         dialer=dialer,
         audit=audit,
-        metrics=Metrics(counted or CollectorRegistry()),
+        metrics=RequestMetrics(counted or CollectorRegistry()),
     )
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(server.run())
@@ -104,7 +104,7 @@ async def running_apiserver(
             await server.http.listening.wait()
             await server.grpc.listening.wait()
             await registry.synced.wait()
-            while not server.ready:  # a probe, no event
+            while not server.is_ready:  # a probe, no event
                 await asyncio.sleep(0.01)
         try:
             yield Running(server, registry, gate, pki, pki.admin())

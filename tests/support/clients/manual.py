@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from support import ROOT
-from wherry.cli.about.docs import section
+from wherry.cli.about.docs import extract_section
 
 _READS = re.compile(r"kubectl (get|logs|exec|auth) |wherry (why|history) |curl ")
 _VARIES = {
@@ -54,7 +54,7 @@ def text_of(*parts: str) -> str:
     texts = []
     for name, _, anchor in (part.partition("#") for part in parts):
         text = (ROOT / "docs" / name).read_text()
-        texts.append(section(text, anchor) if anchor else text)
+        texts.append(extract_section(text, anchor) if anchor else text)
     return "\n".join(texts)
 
 

@@ -12,7 +12,7 @@ from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Ping
 
 from wherry.client.credentials import read_pem
 from wherry.client.kubeconfig import load
-from wherry.client.rest_transport import _context
+from wherry.client.rest_transport import _build_tls_context
 
 OFFERED = ["v5.channel.k8s.io", "v4.channel.k8s.io"]
 
@@ -25,7 +25,7 @@ def execute(kubeconfig: Path, pod_path: str, command, *messages, **flags):
     target = f"{pod_path}/exec?{urlencode({'command': command, **streams}, doseq=True)}"
     credentials = config.credentials
     certificate, key = read_pem(credentials.certificate), read_pem(credentials.key)
-    context = _context(
+    context = _build_tls_context(
         read_pem(config.ca), certificate, key, insecure=False, least=ssl.TLSVersion.TLSv1_2
     )
     headers = (

@@ -43,7 +43,7 @@ def switched_on(lab: Lab) -> Iterator[None]:
     finally:
         for master in before.of(Role.MASTER):
             lab.attempt("stop", master.name, "addon-backup")
-            write_manifests(components.machine(before, master).manifests, ())
+            write_manifests(components.machine(before, master).manifests_directory, ())
         state.write(before, state.Phase.UP)
 
 

@@ -24,8 +24,8 @@ from support.store.real.hosts import Hosts
 from support.waiting import until
 from wherry.api.errors import UnavailableError
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
-from wherry.store.rpc.probe import Found, probe
+from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.probe import ProbedStore, probe
 
 HERE = Path(__file__)
 UP_S = 180.0
@@ -126,7 +126,7 @@ class Machines:
 
         async def ask() -> dict[str, bool]:  # tests poll it, and a command costs a second of CPU
             socket = f"unix://{self.data(through) / 'store.sock'}"
-            client = StoreClient([socket], Sockets(), Random(), timeout_s=10)
+            client = StoreClient([socket], SocketNetwork(), Random(), timeout_s=10)
             try:
                 return {member.name: member.learner for member in await client.members()}
             except UnavailableError:
@@ -138,8 +138,8 @@ class Machines:
 
     def has_no_leader(self, name: str) -> bool:
         """Tell whether a machine's store answers, and is unready although it has applied all commits."""
-        found = asyncio.run(probe(f"unix://{self.data(name) / 'store.sock'}", Sockets()))
-        if not isinstance(found, Found):
+        found = asyncio.run(probe(f"unix://{self.data(name) / 'store.sock'}", SocketNetwork()))
+        if not isinstance(found, ProbedStore):
             return False
         return not found.status.ready and found.status.applied >= found.status.index
 

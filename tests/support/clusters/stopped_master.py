@@ -9,20 +9,20 @@ from click.testing import CliRunner
 
 from support.clusters.hollow import first_port
 from wherry.api.errors import WherryError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.cli.main import wherry
 from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.store.kv import DeleteRange, Put
 from wherry.store.members import membership
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.rpc.pin import pin_file, write_pin
 from wherry.store.tools import rebuild
-from wherry.store.tools.inspection import inspect, state_of
+from wherry.store.tools.inspection import inspect, replay_to_state
 
 Objects = dict[str, Any]
 """By the store's key without /registry/."""
@@ -53,23 +53,23 @@ def run(*words: object) -> tuple[int, str]:
 
 
 def read_values(store: Path) -> dict[str, bytes]:
-    state = state_of(inspect(store))[1]
-    kvs = filter(None, map(state.current, state.all_keys()))
+    state = replay_to_state(inspect(store))[1]
+    kvs = filter(None, map(state.current_version, state.all_keys()))
     return {kv.key.decode().removeprefix("/registry/"): kv.value for kv in kvs}
 
 
 class StoppedMaster:
     def __init__(self, directory: Path) -> None:
         self.directory, self.store, self.port = directory, directory / "store", first_port()
-        self._state, hosts = MvccState(), (Host("m1", "127.0.0.1"),)
-        initialise(Cluster(directory, hosts, hosts), now_s=1_800_000_000)
+        self._state, hosts = MvccState(), (ClusterHost("m1", "127.0.0.1"),)
+        initialise_cluster(ClusterInitOptions(directory, hosts, hosts), now_s=1_800_000_000)
         write_masters(directory, ClusterFile(hosts, {"ports-from": self.port}))
         write_pin(pin_file(directory / "store.sock"), CLUSTER)
         self.use_keys(None)
         self.write({"namespaces/kube-system": stored(), "namespaces/blog": stored()})
 
     def use_keys(self, file: Path | None) -> None:
-        self._encryption = Encryption(file)
+        self._encryption = EncryptionPolicy(file)
         flags: Any = {"name": "m1", "address": "127.0.0.1", "ports-from": str(self.port)}
         if file:
             flags["kube-apiserver-arg"] = [f"encryption-provider-config={file}"]
@@ -80,14 +80,19 @@ class StoppedMaster:
         """Store the objects; None deletes one."""
         for name, body in objects.items():
             key, value = f"/registry/{name}".encode(), json.dumps(body, separators=",:").encode()
-            for writer in self._encryption.providers(key)[:1]:
+            for writer in self._encryption.providers_for_key(key)[:1]:
                 value = writer.prefix + writer.encrypt(key, value)
             op = Put(key, value) if body else DeleteRange(key)
-            self._state.apply(encode_command(transaction(NOBODY, (), [op], ())))
-        members = membership.initial(CLUSTER, ["m1"], [f"127.0.0.1:{self.port}"])
-        origin = rebuild.Origin(self._state, self._state.revision, 1)
-        rebuild.build(
-            self.store, origin, "m1", rebuild.Founding(CLUSTER, members), bump=0, fresh=False
+            self._state.apply(encode_command(transaction_command(NOBODY, (), [op], ())))
+        members = membership.initial_configuration(CLUSTER, ["m1"], [f"127.0.0.1:{self.port}"])
+        origin = rebuild.SourceState(self._state, self._state.revision, 1)
+        rebuild.build_directory(
+            self.store,
+            origin,
+            "m1",
+            rebuild.NewClusterConfig(CLUSTER, members),
+            bump=0,
+            fresh=False,
         )
 
     def attempt(self, *words: object) -> tuple[int, str]:

@@ -5,10 +5,10 @@ from functools import cache
 from typing import Any
 
 from wherry.apiserver.access.authorization import node
-from wherry.apiserver.access.authorization.default_roles import default_objects
-from wherry.apiserver.access.authorization.rbac import Rbac
-from wherry.apiserver.access.gate import selected
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.authorization.default_roles import default_roles_and_bindings
+from wherry.apiserver.access.authorization.rbac import RbacAuthorizer
+from wherry.apiserver.access.gate import with_field_selector
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.client.api import Api
 
 MANAGER = "system:kube-controller-manager"
@@ -16,9 +16,9 @@ _VERBS = {"apply": "patch", "delete_collection": "deletecollection"}
 
 
 @cache
-def default_rbac() -> Rbac:
-    rbac = Rbac()
-    for obj in default_objects():
+def default_rbac() -> RbacAuthorizer:
+    rbac = RbacAuthorizer()
+    for obj in default_roles_and_bindings():
         rbac.add(obj)
     return rbac
 
@@ -38,7 +38,7 @@ def user_named(name: str) -> User:
 class Rights:
     """An `Api` that passes all calls on; `lacking` collects those that the user may not make."""
 
-    def __init__(self, api: Any, user: str, lacking: set[tuple[str, Attributes]]) -> None:
+    def __init__(self, api: Any, user: str, lacking: set[tuple[str, RequestAttributes]]) -> None:
         self._api = api
         self._user = user_named(user)
         self.lacking = lacking
@@ -52,14 +52,14 @@ class Rights:
             given = dict(zip(_parameters(method), args, strict=False)) | options
             kind, verb = given["kind"], _VERBS.get(method, method)
             where = (given.get(each, "") for each in ("subresource", "namespace", "name"))
-            asked = Attributes(verb, kind.group, kind.version, kind.plural, *where)
-            self._check(selected(asked, given.get("fields", "")))
+            asked = RequestAttributes(verb, kind.group, kind.version, kind.plural, *where)
+            self._check(with_field_selector(asked, given.get("fields", "")))
             return getattr(self._api, method)(*args, **options)
 
         return call
 
-    def _check(self, asked: Attributes) -> None:
-        name = node.node_of(self._user)
-        as_node = name and node.decide(name, asked, self.related).allowed
-        if not as_node and not default_rbac().decide(self._user, asked).allowed:
+    def _check(self, asked: RequestAttributes) -> None:
+        name = node.node_name_of_user(self._user)
+        as_node = name and node.authorize_node(name, asked, self.related).allowed
+        if not as_node and not default_rbac().authorize(self._user, asked).allowed:
             self.lacking.add((self._user.name, asked))

@@ -39,7 +39,7 @@ class Masters:
         self.world = world
         user = "system:node:n1"
         self.node_api = Rights(LocalApi(world.registry, user_named(user)), user, set())
-        self.node_api.related = NodeGraph(world.registry.caches).related
+        self.node_api.related = NodeGraph(world.registry.caches).belongs_to_node
 
     async def create(self, kind: Kind, name: str, **fields: Any) -> Json:
         return await self.world.create(kind, _home(kind), name=name, **fields)

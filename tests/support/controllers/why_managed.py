@@ -9,7 +9,7 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import KINDS, Kind
 from wherry.api.times import format_time
 from wherry.explain.answer import Answer
-from wherry.explain.ask import ask
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.reader import CachedReader
 
 Json = dict[str, Any]
@@ -55,7 +55,9 @@ def cluster(objects: list[Json], forbidden: tuple[str, ...] = ()) -> CachedReade
 def why(objects: list[Json], forbidden: tuple[str, ...] = ()) -> Answer:
     """Ask about the first of `objects`."""
     first = objects[0]
-    return ask(kind_of(first), first["metadata"]["name"], "shop", cluster(objects, forbidden))
+    return explain_with_evidence(
+        kind_of(first), first["metadata"]["name"], "shop", cluster(objects, forbidden)
+    )
 
 
 def ago(seconds: float) -> str:

@@ -19,22 +19,22 @@ from wherry.api.errors import InvalidQuantityError, InvalidSelectorError, Status
 from wherry.api.quantity import parse_quantity
 from wherry.api.selectors import parse_fields, parse_labels
 from wherry.api.yaml_text import MAX_DEPTH
-from wherry.apiserver.apply.fieldset import is_valid, paths
+from wherry.apiserver.apply.fieldset import is_valid, iter_paths
 from wherry.apiserver.bodies.decode import PROTOBUF_TYPE, decode_body, decode_object
-from wherry.apiserver.bodies.json_body import depth
+from wherry.apiserver.bodies.json_body import nesting_depth
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
 from wherry.apiserver.bodies.strategic import strategic_merge_patch
-from wherry.apiserver.registry.read import decode_token
-from wherry.apiserver.rest.accept import negotiate, patch_type
-from wherry.apiserver.rest.info import parse, split
+from wherry.apiserver.registry.read import decode_continue_token
+from wherry.apiserver.rest.accept import negotiate, parse_patch_type
+from wherry.apiserver.rest.info import parse_route, split_path
 from wherry.apiserver.rest.query import (
     add_write_options,
-    delete_options,
-    list_options,
-    watch_options,
+    parse_delete_options,
+    parse_list_options,
+    parse_watch_options,
 )
 from wherry.apiserver.verbs import ApiRequest
-from wherry.http.message import Limits, Peer, Query, Request
+from wherry.http.message import Limits, QueryParameters, RemoteClient, Request
 from wherry.http.parser import RequestParser
 from wherry.kinds.catalogue import get_schema
 
@@ -62,7 +62,7 @@ def _refused(error: StatusError) -> None:
 
 
 def _storable(value: Any) -> None:
-    assert depth(value) <= MAX_DEPTH
+    assert nesting_depth(value) <= MAX_DEPTH
     assert len(orjson.dumps(value)) < _YAML_GROWTH
 
 
@@ -72,7 +72,7 @@ class _Served:
     def __init__(self, *pieces: bytes) -> None:
         self.requests: list[Request] = []
         limits = Limits(header_bytes=_HEAD_BYTES, target_bytes=512, body_bytes=256)
-        self.parser = RequestParser(limits, Peer(), self.requests.append, lambda: None)
+        self.parser = RequestParser(limits, RemoteClient(), self.requests.append, lambda: None)
         for piece in pieces:
             if self.parser.upgraded is not None:  # the rest is the tunnel's
                 self.parser.upgraded += piece
@@ -170,16 +170,18 @@ def targets(data: bytes) -> None:
     """Read a request target: path and query, every option of it."""
     path, _, raw = data.decode("latin-1").partition("?")
     try:
-        parse(split(path), CATALOGUE)
-        query = Query(raw)
-        for read in (list_options, watch_options):
+        parse_route(split_path(path), CATALOGUE)
+        query = QueryParameters(raw)
+        for read in (parse_list_options, parse_watch_options):
             with suppress(StatusError):
                 read(query)
         with suppress(StatusError):
-            add_write_options(ApiRequest("create", CATALOGUE.of(kinds.POD)), query, raw[:40])
+            add_write_options(
+                ApiRequest("create", CATALOGUE.resource_for(kinds.POD)), query, raw[:40]
+            )
         with suppress(StatusError):
-            delete_options(query, {})
-        decode_token(query.text("continue"))
+            parse_delete_options(query, {})
+        decode_continue_token(query.text("continue"))
     except StatusError as error:
         _refused(error)
 
@@ -187,7 +189,7 @@ def targets(data: bytes) -> None:
 def headers(data: bytes) -> None:
     """Read Accept and Content-Type."""
     text = data.decode("latin-1")
-    for read in (negotiate, patch_type):
+    for read in (negotiate, parse_patch_type):
         try:
             read(text)
         except StatusError as error:
@@ -213,7 +215,7 @@ def field_sets(data: bytes) -> None:
         _refused(error)
         return
     if is_valid(fields):
-        list(paths(fields))
+        list(iter_paths(fields))
 
 
 TARGETS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -48,7 +48,7 @@ _LINES = _lines()
 def encode(obj: dict[str, Any]) -> bytes:
     """Return the whole body."""
     group, _, version = obj["apiVersion"].rpartition("/")
-    name = _DEFINITIONS.name((group, version, obj["kind"]))
+    name = _DEFINITIONS.definition_name((group, version, obj["kind"]))
     assert name is not None
     inner = {k: v for k, v in obj.items() if k not in ("apiVersion", "kind")}
     type_meta = _text(1, obj["apiVersion"]) + _text(2, obj["kind"])

@@ -5,7 +5,7 @@ from typing import Any
 
 from wherry.host.thread import HostError
 from wherry.overlay.devices import Bridge, Tunnel, Underlay
-from wherry.overlay.diff import Fdb, Neigh, Op, Put, Route, Tables
+from wherry.overlay.diff import Fdb, ForwardingTables, Neigh, Op, PutEntry, SubnetRoute
 
 
 class FakeKernel:
@@ -15,11 +15,11 @@ class FakeKernel:
         self.underlays: dict[int, Underlay] = {each.address.version: each for each in underlays}
         self.bridge: Bridge | None = None
         self.tunnels: dict[int, Tunnel] = {}
-        self.tables = {version: Tables({}, {}, {}) for version in (4, 6)}
+        self.tables = {version: ForwardingTables({}, {}, {}) for version in (4, 6)}
         self.forwarding: set[int] = set()
         self.broken = False
 
-    async def underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
+    async def find_underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
         """Return the facts that the test gave."""
         self._check()
         found = self.underlays.get(version)
@@ -29,7 +29,7 @@ class FakeKernel:
             raise HostError(f"no interface {interface}")
         return found
 
-    async def prepare(self, underlay: Underlay) -> None:
+    async def enable_forwarding(self, underlay: Underlay) -> None:
         """Record the call."""
         self.forwarding.add(underlay.address.version)
 
@@ -44,21 +44,21 @@ class FakeKernel:
         for version, old in self.tunnels.items():
             if all(old.name != tunnel.name for tunnel in tunnels):
                 direct = {dst: r for dst, r in self.tables[version].routes.items() if r.direct}
-                self.tables[version] = Tables({}, {}, direct)
+                self.tables[version] = ForwardingTables({}, {}, direct)
         self.tunnels = {tunnel.address.version: tunnel for tunnel in tunnels}
 
-    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
+    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
         """Return a copy of the tables."""
         self._check(underlay, tunnel)
         now = self.tables[underlay.address.version]
-        return Tables(dict(now.fdb), dict(now.neigh), dict(now.routes))
+        return ForwardingTables(dict(now.fdb), dict(now.neigh), dict(now.routes))
 
     async def apply(self, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
         """Put and delete as the kernel would."""
         self._check(underlay, tunnel)
         for op in ops:
             table, key = _place(self.tables[underlay.address.version], op)
-            if isinstance(op, Put):
+            if isinstance(op, PutEntry):
                 table[key] = op.entry
             else:
                 table.pop(key, None)
@@ -71,11 +71,11 @@ class FakeKernel:
                 raise HostError(f"no such device: {device}")
 
 
-def _place(tables: Tables, op: Op) -> tuple[dict[Any, Any], Any]:
+def _place(tables: ForwardingTables, op: Op) -> tuple[dict[Any, Any], Any]:
     match op.entry:
         case Fdb(mac=mac):
             return tables.fdb, mac
         case Neigh(ip=ip):
             return tables.neigh, ip
-        case Route(dst=dst):
+        case SubnetRoute(dst=dst):
             return tables.routes, dst

@@ -7,7 +7,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.families import IPV4, family_of
 from wherry.dns.address import Server
 from wherry.host.iptables import BUILTIN_CHAINS, TABLES
-from wherry.host.ruleset import Chain, Rule, target
+from wherry.host.ruleset import Chain, Rule, jump_target
 from wherry.host.thread import HostError
 from wherry.proxy.stale import Flow
 
@@ -26,7 +26,7 @@ class NoUpstream:
 class NoHostEvents:
     """A host whose network never changes, for tests and the simulated world."""
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait for ever."""
         await asyncio.Event().wait()
 
@@ -47,7 +47,7 @@ class FakeConntrack:
         gone = set(flows)
         self.flows = [flow for flow in self.flows if flow not in gone]
 
-    async def established(self, port: int, family: str) -> list[Flow]:
+    async def list_established(self, port: int, family: str) -> list[Flow]:
         """Return those of `connections`."""
         return [
             f
@@ -55,7 +55,7 @@ class FakeConntrack:
             if (f.destination_port, family_of(f.source)) == (port, family)
         ]
 
-    async def reset(self, flows: Iterable[Flow]) -> None:
+    async def reset_connections(self, flows: Iterable[Flow]) -> None:
         """Remove them from `connections`."""
         gone = set(flows)
         self.connections = [flow for flow in self.connections if flow not in gone]
@@ -74,7 +74,7 @@ class FakeNodeHost:
     async def prepare(self, *service_cidrs: str) -> None:
         """Do nothing."""
 
-    async def tune(self, *, localnet: bool) -> None:
+    async def tune_sysctls(self, *, localnet: bool) -> None:
         """Do nothing."""
 
 
@@ -142,7 +142,7 @@ def _edit(chains: dict[Chain, list[Rule]], table: str, line: str) -> None:
 
 def _referenced(chains: dict[Chain, list[Rule]], chain: Chain) -> bool:
     return any(
-        other.table == chain.table and target(rule) == chain.name
+        other.table == chain.table and jump_target(rule) == chain.name
         for other, rules in chains.items()
         for rule in rules
     )
@@ -154,6 +154,6 @@ _TARGETS = ("", "ACCEPT", "DROP", "RETURN", "REJECT", "MARK", "MASQUERADE", "DNA
 def _check_targets(chains: dict[Chain, list[Rule]], table: str) -> None:
     for chain, rules in chains.items():
         for rule in rules if chain.table == table else ():
-            to = target(rule)
+            to = jump_target(rule)
             if to not in _TARGETS and Chain(table, to) not in chains:
                 raise HostError(f"iptables-restore: couldn't load target {to!r}: {rule}")

@@ -20,9 +20,9 @@ from support.ports import claim
 from support.waiting import eventually
 from wherry.addons.ingress import views
 from wherry.addons.ingress.command import serve
-from wherry.addons.ingress.haproxy.archive import default_certificate
+from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.haproxy.local import LocalHaproxy
-from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.api import kinds
 from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE, REFERENCE_GRANT
 from wherry.client.clock import SystemClock
@@ -111,8 +111,8 @@ class Rig:
         self.ports = dict(zip(ports, ports if addresses else claim(6), strict=True))
         self._stack = stack
         self.directory = directory
-        self.setup = Setup(
-            default_pem=default_certificate(CLOCK.now()),
+        self.setup = HaproxySettings(
+            default_pem=generate_default_certificate(CLOCK.now()),
             addresses=addresses or ["127.0.0.1"],
             moved=self.ports,
             access_log=False,

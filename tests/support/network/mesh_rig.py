@@ -25,7 +25,7 @@ from support.objects import mesh as objects
 from support.pki.certificates import TestPki
 from support.ports import claim
 from support.waiting import eventually
-from wherry.addons.mesh.identity.root import create_root, issue
+from wherry.addons.mesh.identity.root import create_root, issue_svid
 from wherry.addons.mesh.pilot import Pilot
 from wherry.agent.plugins import redirect
 from wherry.api import kinds, mesh
@@ -34,7 +34,7 @@ from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.certificates import create_key
 from wherry.store.rpc.renewal import server_credentials
-from wherry.xds.relay import Pilots, Relay
+from wherry.xds.relay import PilotConnector, Relay
 
 Json = dict[str, Any]
 _CONTAINER = f"""
@@ -72,7 +72,7 @@ class Pod:
         """Start the sidecar with a new certificate, and wait until it is ready."""
         self.stop_envoy()
         service = f"{self.name}.shop"
-        config = config or await self.rig.relay.open(self.uid, service)
+        config = config or await self.rig.relay.serve_sidecar(self.uid, service)
         folders = (program(), config, self.issue(account))
         enter = ("nsenter", f"--net={self.place.path}", "unshare", "--mount")
         self.envoy = envoy = subprocess.Popen(
@@ -95,12 +95,12 @@ class Pod:
         now, key = SystemClock().now(), create_key()
         identity = mesh.spiffe_id("shop", account or self.body["spec"]["serviceAccountName"])
         public: Any = load_pem_private_key(key, None).public_key()
-        chain = issue(self.rig.root, identity, public, now - 60, now + 3600)
+        chain = issue_svid(self.rig.root, identity, public, now - 60, now + 3600)
         folder: Path = self.rig.directory / self.name
         folder.mkdir(exist_ok=True)
         (folder / mesh.KEY_FILE).write_bytes(key)
         (folder / mesh.CHAIN_FILE).write_text(chain)
-        (folder / mesh.ROOTS_FILE).write_text(self.rig.root.bundle)
+        (folder / mesh.ROOTS_FILE).write_text(self.rig.root.trust_bundle)
         return folder
 
     async def connect(self, address: str, port: int) -> Connection:
@@ -163,7 +163,9 @@ class Rig:
         self.pilot = pilot = Pilot(self.api, SystemClock(), Random(1))
         tls = partial(server_credentials, self.pki.files("apiserver", server=True))
         await self._start(
-            "pilot", pilot.follow, partial(pilot.listen, f"127.0.0.1:{self.port}", tls)
+            "pilot",
+            pilot.watch_and_publish,
+            partial(pilot.serve_xds, f"127.0.0.1:{self.port}", tls),
         )
 
     def credentials(self, user: str, *groups: str) -> grpc.ChannelCredentials:
@@ -174,7 +176,7 @@ class Rig:
 
     async def start_relay(self) -> None:
         credentials = self.credentials("system:node:n1", "system:nodes")
-        pilots = Pilots(lambda: ["127.0.0.1"], lambda: credentials, Random(1), self.port)
+        pilots = PilotConnector(lambda: ["127.0.0.1"], lambda: credentials, Random(1), self.port)
         self.relay = Relay(self.directory / "relay", pilots)
         await self._start("relay", self.relay.run)
 

@@ -10,41 +10,52 @@ from support.network.netns_lab import Lab
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.lease import SubnetLease, lease_attributes, lease_name, lease_object, parse_name
-from wherry.overlay.lease_cache import OverlayConfig, underlays_of
-from wherry.overlay.network import Backend, Network, NetworkConfig, parse_network
-from wherry.overlay.overlay import program
-from wherry.overlay.plan import HostOptions, Plan, plan
-from wherry.overlay.wireguard_key import key_pair
+from wherry.overlay.lease import (
+    SubnetLease,
+    lease_attributes,
+    lease_name,
+    lease_object,
+    parse_lease_name,
+)
+from wherry.overlay.lease_cache import OverlayConfig, find_underlays
+from wherry.overlay.network import BackendConfig, NetworkConfig, PodNetwork, parse_network
+from wherry.overlay.overlay import program_host
+from wherry.overlay.plan import HostNetworkPlan, HostOptions, plan_host_network
+from wherry.overlay.wireguard_key import load_or_create_key_pair
 
 
-def lease(network: Network, number: int, addresses: Sequence[str], key: str = "") -> SubnetLease:
+def lease(network: PodNetwork, number: int, addresses: Sequence[str], key: str = "") -> SubnetLease:
     """Return the lease of node `number`, which has the subnet 10.244.NUMBER.0/24 by default."""
-    name = lease_name(each.subnet(number - 1) for each in network.ranges)
+    name = lease_name(each.subnet_at(number - 1) for each in network.ranges)
     public_ips = [ip_address(address) for address in addresses[: len(network.ranges)]]
     attributes = lease_attributes(network.backend, public_ips, key)
     stored = lease_object(name, attributes, node=f"node-{number}", owner=None, now=0)
     return msgspec.convert(stored, SubnetLease)
 
 
-async def programmed(made: Lab, number: int, *, dual: bool = False, **backend: Any) -> Plan:
-    """Program host `number` with all hosts as peers; `backend` has fields of `Backend`."""
+async def programmed(
+    made: Lab, number: int, *, dual: bool = False, **backend: Any
+) -> HostNetworkPlan:
+    """Program host `number` with all hosts as peers; `backend` has fields of `BackendConfig`."""
     config = NetworkConfig(
-        enable_ipv6=dual, ipv6_network="fd00:10:244::/56", backend=Backend(**backend)
+        enable_ipv6=dual, ipv6_network="fd00:10:244::/56", backend=BackendConfig(**backend)
     )
     network = parse_network(config)
-    keys = {host: key_pair(DiskFile(made.directory / f"{host.name}.key")) for host in made.hosts}
+    keys = {
+        host: load_or_create_key_pair(DiskFile(made.directory / f"{host.name}.key"))
+        for host in made.hosts
+    }
     leases = [
         lease(network, n, (host.address, host.address6), keys[host][1])
         for n, host in enumerate(made.hosts, 1)
     ]
-    host, subnets = made.hosts[number - 1], parse_name(leases[number - 1].metadata.name)
+    host, subnets = made.hosts[number - 1], parse_lease_name(leases[number - 1].metadata.name)
     kernel = NetlinkKernel(host.thread)
     try:
-        underlays = await underlays_of(network, OverlayConfig("", "eth0"), kernel)
+        underlays = await find_underlays(network, OverlayConfig("", "eth0"), kernel)
         options = HostOptions(str(made.directory / host.name))
-        wanted = plan(network, subnets, leases, underlays, options, keys[host][0])
-        await program(
+        wanted = plan_host_network(network, subnets, leases, underlays, options, keys[host][0])
+        await program_host(
             wanted, kernel, {v: IptablesCommand(host.thread, ipv6=v == 6) for v in (4, 6)}
         )
     finally:

@@ -11,7 +11,7 @@ from wherry.client.clock import SystemClock
 from wherry.host.file import MemoryFile
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
-from wherry.proxy.modes import proxiers
+from wherry.proxy.modes import create_proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.proxy import Proxy
 
@@ -30,7 +30,7 @@ def proxy_on(made: Lab, number: int, api: Any, mode: str, *, dual: bool = False)
     return Proxy(
         ProxyConfig(f"node-{number}", pods, services),
         api,
-        proxiers(thread, mode, map(family_of, services)),
+        create_proxiers(thread, mode, map(family_of, services)),
         NetlinkConntrack(thread),
         NetlinkNodeHost(thread),
         NoHostEvents(),

@@ -17,11 +17,11 @@ from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
 from wherry.host.netlink import NetlinkEvents
-from wherry.proxy.config import Facts, ProxyConfig
+from wherry.proxy.config import ProxyConfig, RuleSettings
 from wherry.proxy.conntrack import NetlinkConntrack
-from wherry.proxy.modes import proxiers
+from wherry.proxy.modes import create_proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.proxy import Proxy
 
@@ -33,11 +33,13 @@ class Observed:
     proxier: Proxier
     written: set[str] = field(default_factory=set)
 
-    async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
+    async def sync(self, portals: Sequence[ServicePortal], facts: RuleSettings) -> None:
         await self.proxier.sync(portals, facts)
         self.written |= {portal.name for portal in portals if portal.cluster}
 
-    async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
+    async def update(
+        self, old: Sequence[ServicePortal], new: Sequence[ServicePortal], facts: RuleSettings
+    ) -> None:
         await self.proxier.update(old, new, facts)
         self.written |= {portal.name for portal in new if portal.cluster}
 
@@ -107,14 +109,14 @@ class World:
 
         async def written() -> bool:
             return all(
-                proxy.not_ready() is None and f"default/{name}" in each.written
+                proxy.not_ready_reason() is None and f"default/{name}" in each.written
                 for proxy, observed in self._running
                 for each in observed
             )
 
         await eventually(written, what="rules written")
 
-    async def _readyz(self, server: Backend) -> int | None:
+    async def _readyz(self, server: ServiceBackend) -> int | None:
         return None if server.address in self.hung else 200
 
     @asynccontextmanager
@@ -127,7 +129,7 @@ class World:
         self._running.clear()
         async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
             for number, host in enumerate(self.hosts, 1):
-                real = proxiers(host.thread, mode, self.families)
+                real = create_proxiers(host.thread, mode, self.families)
                 observed = {family: Observed(proxier) for family, proxier in real.items()}
                 proxy = Proxy(
                     ProxyConfig(f"node-{number}", settle_s=0.02, **config),

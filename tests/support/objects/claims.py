@@ -6,7 +6,7 @@ import msgspec
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 
 Json = dict[str, Any]
 Manifest = tuple[Kind, Json]
@@ -101,7 +101,7 @@ def uses(*claims: str) -> list[Json]:
     return [{"name": name, "resourceClaimName": name} for name in claims]
 
 
-def fill(cache: Cache, *manifests: Manifest) -> Cache:
+def fill(cache: SchedulerCache, *manifests: Manifest) -> SchedulerCache:
     """Give objects to the scheduler's cache, as its watches would."""
     for kind, obj in manifests:
         objects, meta = cache.claimable.caches[kind], obj["metadata"]

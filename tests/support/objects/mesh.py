@@ -7,10 +7,10 @@ import orjson
 import yaml
 
 from wherry.addons.mesh.objects import DECODERS
-from wherry.addons.mesh.translate import Output, Translator
+from wherry.addons.mesh.translate import TranslationOutput, Translator
 from wherry.api import mesh
 from wherry.api.kinds import Kind
-from wherry.xds.resource import Key
+from wherry.xds.resource import ResourceKey
 
 Json = dict[str, Any]
 KINDS: dict[str, Kind] = {kind.kind: kind for kind in DECODERS}
@@ -77,7 +77,7 @@ class Translated:
     def __init__(self, *bodies: Json) -> None:
         self._translator = Translator()
         self.bodies: dict[tuple[str, str], Json] = {}
-        self.units: dict[tuple[str, ...], Output] = {}
+        self.units: dict[tuple[str, ...], TranslationOutput] = {}
         self.put(*bodies)
 
     def put(self, *bodies: Json, delete: bool = False) -> set[tuple[str, ...]]:
@@ -87,17 +87,17 @@ class Translated:
             key = (kind.kind, f"{meta['namespace']}/{meta['name']}")
             versions = (self.bodies.pop(key, None), None if delete else body)
             if any(versions):
-                self._translator.put(
+                self._translator.update_object(
                     kind, *(v and DECODERS[kind](orjson.dumps(v)) for v in versions)
                 )
             if not delete:
                 self.bodies[key] = body
-        changes = dict(self._translator.changes())
+        changes = dict(self._translator.translate_stale_units())
         self.units |= changes
         return set(changes)
 
     @property
-    def resources(self) -> dict[Key, Json]:
+    def resources(self) -> dict[ResourceKey, Json]:
         return {key: each for unit in self.units.values() for key, each in unit.resources.items()}
 
     def verdicts(self, kind: str, key: str) -> list[tuple[str, str]]:

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from wherry.api.objects import Service
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.views import Node, Pod
 
@@ -81,7 +81,7 @@ def node(name: str, **fields: Any) -> Node:
 
 
 def pod(name: str, **fields: Any) -> PodInfo:
-    return PodInfo.of(msgspec.convert(pod_object(name, **fields), Pod))
+    return PodInfo.from_pod(msgspec.convert(pod_object(name, **fields), Pod))
 
 
 def service(name: str, selector: Mapping[str, str]) -> Service:
@@ -89,9 +89,11 @@ def service(name: str, selector: Mapping[str, str]) -> Service:
     return msgspec.convert(obj, Service)
 
 
-def cluster(nodes: Iterable[Node], pods: Mapping[str, Iterable[PodInfo]] | None = None) -> Cache:
+def cluster(
+    nodes: Iterable[Node], pods: Mapping[str, Iterable[PodInfo]] | None = None
+) -> SchedulerCache:
     """Build a cluster: nodes, and pods by the node that they are bound to."""
-    cache = Cache()
+    cache = SchedulerCache()
     for item in nodes:
         cache.set_node(item)
     for name, bound in (pods or {}).items():

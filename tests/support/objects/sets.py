@@ -10,7 +10,11 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Node, ObjectMeta, Pod
 from wherry.control.framework import Action, Create, Delete, Emit, Patch
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.history import POD_REVISION, History, record
+from wherry.controllers.workload.history import (
+    POD_REVISION,
+    RevisionHistory,
+    ensure_current_revision,
+)
 
 
 def revision(
@@ -18,11 +22,11 @@ def revision(
 ) -> ControllerRevision:
     """Return the revision that the controller of `web` makes of a template."""
     of = template(image)
-    made = record(
+    made = ensure_current_revision(
         kind,
         view(ObjectMeta, meta("web")),
         of,
-        History(None, [], []),
+        RevisionHistory(None, [], []),
         hash_label=hash_label,
         collision_count=0,
     )

@@ -4,7 +4,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from wherry.pki.certificates import _builder, _key_pem, _usage, issue
+from wherry.pki.certificates import _certificate_builder, _key_pem, _key_usage, issue
 from wherry.pki.subject import KeyPair, Subject
 
 
@@ -37,9 +37,11 @@ class Authority:
         self._name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         by = above or self
         made = (
-            _builder(by._name, self._name, self._key.public_key(), now_s, lasts_s / 86_400)
+            _certificate_builder(
+                by._name, self._name, self._key.public_key(), now_s, lasts_s / 86_400
+            )
             .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
-            .add_extension(_usage(sign=ca), critical=True)
+            .add_extension(_key_usage(sign=ca), critical=True)
             .sign(by._key, hashes.SHA256())
         )
         self.pem = made.public_bytes(serialization.Encoding.PEM)

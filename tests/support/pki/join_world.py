@@ -29,12 +29,16 @@ from wherry.api.kinds import (
     SERVICE_CIDR,
     Kind,
 )
-from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info
-from wherry.controllers.certificates.policy import Order, judge, order
+from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info_config_map
+from wherry.controllers.certificates.policy import (
+    CertificateOrder,
+    certificate_to_issue,
+    judge_node_csr,
+)
 from wherry.controllers.views import SigningRequest
-from wherry.machine.certificates.obtain import Objects
+from wherry.machine.certificates.obtain import CreateGetApi
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
-from wherry.machine.join.server import Address
+from wherry.machine.join.server import ApiServerAddress
 from wherry.pki.certificates import create_ca, identity, sign
 from wherry.pki.node import BOOTSTRAPPERS
 from wherry.process.files import atomic_write
@@ -100,7 +104,7 @@ class JoinCluster:
         self._answer()
         if kind == CONFIG_MAP:
             config = BootstrapConfig("10.0.0.1", ca=self.ca.certificate.decode(), grpc_port=7444)
-            return orjson.dumps(cluster_info(config))
+            return orjson.dumps(cluster_info_config_map(config))
         if kind == ENDPOINTS:
             if not user.startswith("system:node:"):
                 raise ForbiddenError(f"{user} may not read endpoints")
@@ -139,12 +143,12 @@ class JoinCluster:
 
     def _decide(self, given: dict[str, Any]) -> dict[str, Any]:
         csr = msgspec.json.decode(orjson.dumps(given), type=SigningRequest)
-        verdict = judge(csr, RESERVED)
+        verdict = judge_node_csr(csr, RESERVED)
         if verdict is None:
             return {}
         conditions = [{"type": verdict.type_, "status": "True", "message": verdict.message}]
-        wanted = order(csr, RESERVED)
-        if verdict.type_ == "Denied" or not isinstance(wanted, Order):
+        wanted = certificate_to_issue(csr, RESERVED)
+        if verdict.type_ == "Denied" or not isinstance(wanted, CertificateOrder):
             return {"conditions": conditions}
         certificate = sign(
             self.ca,
@@ -160,7 +164,7 @@ class JoinCluster:
 
 
 class Client:
-    """`Objects` of one user; `who` is asked with each call, as certificates change."""
+    """`CreateGetApi` of one user; `who` is asked with each call, as certificates change."""
 
     def __init__(self, cluster: JoinCluster, who: Callable[[], tuple[str, list[str]]]) -> None:
         self._cluster = cluster
@@ -174,17 +178,17 @@ class Client:
 
 
 class JoinServer:
-    """`wherry.machine.join.cluster_info.Server` on a `JoinCluster`."""
+    """`wherry.machine.join.cluster_info.JoinTarget` on a `JoinCluster`."""
 
     def __init__(self, cluster: JoinCluster, host: str = "10.0.0.1") -> None:
         self._cluster = cluster
-        self.address = Address(host)
+        self.address = ApiServerAddress(host)
         self.local_address = "10.0.0.11"
 
-    def unverified(self) -> Objects:
+    def unverified_client(self) -> CreateGetApi:
         return Client(self._cluster, lambda: ("system:anonymous", []))
 
-    def by_token(self, ca: bytes, token: str) -> Objects:
+    def token_client(self, ca: bytes, token: str) -> CreateGetApi:
         assert ca == self._cluster.ca.certificate
 
         def who() -> tuple[str, list[str]]:
@@ -194,7 +198,7 @@ class JoinServer:
 
         return Client(self._cluster, who)
 
-    def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
+    def certificate_client(self, ca: bytes, certificate: Path, key: Path) -> CreateGetApi:
         assert ca == self._cluster.ca.certificate
         assert key.exists()
 

@@ -216,7 +216,7 @@ async def tell(story: Story) -> None:
         while True:
             busy = [key for key, task in trouble.running.items() if not task.done()]
             state = truth(world)
-            verdict.replay(state.events(seen, state.revision))
+            verdict.replay(state.events_between(seen, state.revision))
             seen = max(seen, state.revision)
             left = [*busy, *verdict.unsettled()]
             if not left:
@@ -228,7 +228,7 @@ async def tell(story: Story) -> None:
         await eventually(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1)
         await eventually(trouble.deeds.one_cluster)
         state, verdict = truth(world), Verdict(story.ledger)
-        verdict.replay(state.events(0, state.revision))
+        verdict.replay(state.events_between(0, state.revision))
         verdict.check_writes()
         story.collected = verdict.collected
 

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from support.store.faults import Fault
 from support.store.world import StoreWorld
 from wherry.api.errors import UnavailableError
-from wherry.store.members.join import told
+from wherry.store.members.join import join_response
 from wherry.store.members.membership import (
     AddMember,
     Change,
-    Configuration,
+    MemberConfiguration,
     MemberError,
     MemberInfo,
     PromoteMember,
@@ -71,10 +71,10 @@ class Operator:
         (docs/store.md: `--initial-cluster-state existing`).
         """
         configuration = self._world.members()
-        info = configuration.named(name)
+        info = configuration.find_by_name(name)
         alone = self._world.names == (name,)
         if info is not None and (alone or name in self._world.joined):
-            self._world.joined[name] = told(configuration, info)
+            self._world.joined[name] = join_response(configuration, info)
 
     async def _add(self, name: str, wait_s: float, *, learner: bool) -> None:
         world = self._world
@@ -86,10 +86,10 @@ class Operator:
             if asyncio.get_running_loop().time() > deadline:
                 return
             await asyncio.sleep(_AGAIN_S)
-        info = configuration.named(name)
+        info = configuration.find_by_name(name)
         assert info is not None
         world.add(name, world.rng.uniform(0.97, 1.03))
-        world.joined[name] = told(configuration, info)
+        world.joined[name] = join_response(configuration, info)
         self._start(name)
         if learner:
             await self._promote(name, info.id)
@@ -108,19 +108,19 @@ class Operator:
                 return
             await asyncio.sleep(_AGAIN_S)
 
-    def _place(self, name: str) -> Configuration | None:
+    def _place(self, name: str) -> MemberConfiguration | None:
         """Return the members among whom somebody has a place, be that agreed or not.
 
         A second voter takes part in agreeing to itself. What he is told may come to nothing.
         """
         nodes = [one.node for one in self._world.replicas.values()]
         known = [one.configuration for one in sorted(nodes, key=lambda one: not one.is_leader)]
-        return next((one for one in known if one.named(name) is not None), None)
+        return next((one for one in known if one.find_by_name(name) is not None), None)
 
     async def _remove(self, name: str) -> bool:
         """Whether it is no member any more."""
         configuration = self._world.members()
-        info = configuration.named(name)
+        info = configuration.find_by_name(name)
         if info is None:
             self._note(f"{name} is no member")
             return True

@@ -26,7 +26,7 @@ from support.store.world import StoreWorld
 from wherry.store.mvcc.entry import NOBODY, Outcome, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.raft.divergence import DivergedError
-from wherry.store.raft.machine import Lost, RaftConfig
+from wherry.store.raft.machine import NoResult, RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc.server import StoreServer
 
@@ -65,8 +65,8 @@ class Stray:
         key = b"/stray/%d" % len(self.acknowledged)
         command = encode_command(Txn(NOBODY, (), (PutOp(key, b"v"),)))
 
-        def answered(got: Outcome | Lost) -> None:
-            if not isinstance(got, Lost):
+        def answered(got: Outcome | NoResult) -> None:
+            if not isinstance(got, NoResult):
                 self.acknowledged.append(command)
 
         self.replica.propose(command, answered)
@@ -88,7 +88,7 @@ class Deeds:
         while True:
             await asyncio.sleep(_COPY_S)
             for name, disk in self._world.disks.items():
-                if disk.names() and not self._injector.damaged(name):
+                if disk.file_names() and not self._injector.damaged(name):
                     copy = disk.copy()
                     copy.crash()
                     self._copies.setdefault(name, []).append(copy)
@@ -115,7 +115,7 @@ class Deeds:
 
     def _belongs(self, name: str) -> bool:
         gone = self._injector.operator.gone
-        return self._world.members().named(name) is not None and name not in gone
+        return self._world.members().find_by_name(name) is not None and name not in gone
 
     async def _calm(self) -> None:
         while self._injector.in_force:
@@ -191,8 +191,8 @@ class Deeds:
             leader = replicas.get(member.node.leader or "") if member else None
             if member is None or leader is None or not (leader.node.is_leader and leader.ready):
                 return False
-            committed.append(leader.node.commit)
-            return member.node.fresh or member.node.applied >= committed[0]
+            committed.append(leader.node.commit_index)
+            return member.node.has_fresh_disk or member.node.applied_index >= committed[0]
 
         await self._until(reached, name, "was not reached by a leader")
 

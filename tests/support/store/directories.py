@@ -6,12 +6,12 @@ from random import Random
 
 from support.store.memory import recovered
 from support.store.sim import SimDisk
-from wherry.store.members.membership import initial
+from wherry.store.members.membership import initial_configuration
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.rebuild import DEFAULT_BUMP, Founding, Origin, build
+from wherry.store.tools.rebuild import DEFAULT_BUMP, NewClusterConfig, SourceState, build_directory
 
 RESTORED = "0123456789abcdef"
 """The id of a restored cluster."""
@@ -24,14 +24,14 @@ def restored(config: RaftConfig, backup: SimDisk) -> SimDisk:
     assert node._wal is not None
     index, term = 1, 1
     for command, index, term in node._wal.entries:  # noqa: B007  # the last ones are wanted
-        if index > node.applied and command[:1] == COMMAND:
+        if index > node.applied_index and command[:1] == COMMAND:
             state.apply(command[1:])
-    founded = Founding(RESTORED, initial(RESTORED, [config.name]))
+    founded = NewClusterConfig(RESTORED, initial_configuration(RESTORED, [config.name]))
     disk = SimDisk(Random(0))
     with tempfile.TemporaryDirectory() as scratch:
         path = Path(scratch) / "store"
-        origin = Origin(state, index, max(term, 1))
-        build(path, origin, config.name, founded, bump=DEFAULT_BUMP, fresh=False)
+        origin = SourceState(state, index, max(term, 1))
+        build_directory(path, origin, config.name, founded, bump=DEFAULT_BUMP, fresh=False)
         for file in sorted(path.glob("0*")):
             copy = disk.create(file.name)
             copy.append(file.read_bytes())

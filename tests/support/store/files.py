@@ -7,7 +7,7 @@ from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
 
 
@@ -24,7 +24,7 @@ def write_member(
     term: int = 2,
 ) -> None:
     """Entries 1 to `count`, one batch each: a no-op, then puts of /k/INDEX."""
-    disk = Directory(path)
+    disk = DirectoryDisk(path)
     log = Wal(disk, cluster="c", member=member, fresh=False, segment_bytes=segment_bytes)
     log.append(b"\x01", 1, 0)
     log.save_vote(term, member)
@@ -35,7 +35,7 @@ def write_member(
         log.sync()
         state.apply(put(index))
         if index == snapshot_at:
-            writer = snapshot.Writer(disk, snapshot.Header(index, term, "c"))
+            writer = snapshot.SnapshotWriter(disk, snapshot.SnapshotHeader(index, term, "c"))
             with state.snapshot() as view:
                 for chunk in view.chunks(size_bytes=60):
                     writer.add(chunk)

@@ -30,8 +30,8 @@ from support.store.world import StoreWorld
 from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put
-from wherry.store.members.membership import Configuration
-from wherry.store.mvcc.compaction import Compaction
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.raft.message import Message
 from wherry.store.replica import Replica
 
@@ -130,7 +130,7 @@ class Fuzz:
             rng,
             snapshot_count=rng.choice([20, 60, 10_000]),
             segment_bytes=rng.choice([1500, 6000, 1 << 20]),
-            compaction=Compaction(interval_s=rng.choice([1.0, 3.0, 300.0]), retain=30),
+            compaction=CompactionPolicy(interval_s=rng.choice([1.0, 3.0, 300.0]), retain=30),
             peers=self.network,
         )
         for clock in self.world.clocks.values():
@@ -234,7 +234,7 @@ class Fuzz:
             and all(one.position >= revision for one in observers)
         )
 
-    def _is_level(self, replica: Replica, members: Configuration) -> bool:
+    def _is_level(self, replica: Replica, members: MemberConfiguration) -> bool:
         return (
             replica.state.applied == len(self.canon.commands)
             and replica.node.members == members
@@ -245,7 +245,7 @@ class Fuzz:
         members = [
             f"{name}: {one.state.applied} of {len(self.canon.commands)} commands, "
             f"{len(one.state.leases)} leases, term {one.node.term}, leader {one.node.leader}, "
-            f"fresh {one.node.fresh}, members {[m.key for m in one.node.members.members]}"
+            f"fresh {one.node.has_fresh_disk}, members {[m.key for m in one.node.members.members]}"
             for name, one in sorted(self.world.replicas.items())
         ]
         watchers = [f"watcher at {one.position} of {self.canon.revision}" for one in observers]

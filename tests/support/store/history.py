@@ -16,7 +16,7 @@ from typing import Any
 from wherry.store.kv import Event, KeyValue
 from wherry.store.mvcc.entry import Outcome
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.machine import Restorer, View
+from wherry.store.raft.machine import FrozenStateView, Restorer
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Canon:
         self.commands.append(command)
         self.outcomes.append(outcome)
         for revision in range(self.revision + 1, state.revision + 1):
-            (events,) = state.kept_events(revision - 1, revision)
+            (events,) = state.retained_events(revision - 1, revision)
             self.events[revision] = events
             for event in events:
                 kv = None if event.deleted else event.kv
@@ -104,12 +104,12 @@ class TappedMachine:
         assert canon.commands[position] == data, f"replicas part: {where} applies another command"
         assert canon.outcomes[position] == outcome, f"replicas part: {where} has another outcome"
         for revision in range(before + 1, state.revision + 1):
-            (events,) = state.kept_events(revision - 1, revision)
+            (events,) = state.retained_events(revision - 1, revision)
             assert canon.events[revision] == events, f"replicas part: {where} has other events"
         return outcome
 
     @contextlib.contextmanager
-    def snapshot(self) -> Iterator[View]:
+    def snapshot(self) -> Iterator[FrozenStateView]:
         self.check()
         with self._state.snapshot() as view:
             yield view

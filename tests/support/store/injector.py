@@ -109,7 +109,7 @@ class Injector:
             return _all([await self.take_down(name, power=True) for name in self._hosts()])
         leader = self._leader()
         if leader is not None:
-            self.world.replicas[leader].node.hand_over()
+            self.world.replicas[leader].node.transfer_leadership()
         return lambda: None
 
     async def _stop(self, name: str, fault: Fault) -> Callable[[], None]:
@@ -269,7 +269,7 @@ class Injector:
         self._repairs.pop(name, None)
 
     def _flip(self, disk: SimDisk, fault: Fault) -> Callable[[], None] | None:
-        names = [name for name in disk.names() if disk.settled_bytes(name)]
+        names = [name for name in disk.file_names() if disk.settled_bytes(name)]
         if not names:
             return None
         _, which, where, bit = fault.arguments
@@ -281,7 +281,7 @@ class Injector:
 
         def repair() -> None:
             # What refused a damaged snapshot may since have taken it again, under its old name.
-            if file in disk.names() and disk.read(file, offset, 1) == damaged:
+            if file in disk.file_names() and disk.read(file, offset, 1) == damaged:
                 disk.corrupt(file, offset, int(bit))
 
         return repair
@@ -298,7 +298,7 @@ class Injector:
         if not self.may_forget(name):
             return False
         self.note(f"{name} gets a new disk")
-        if self.world.members().named(name) is None:
+        if self.world.members().find_by_name(name) is None:
             self.operator.gone.add(name)  # it was removed: with its old flags it would not know
         self.operator.tell(name)
         self.done["wiped"] += 1
@@ -310,7 +310,11 @@ class Injector:
     def look(self) -> None:
         """See who has become solid; called often."""
         for name, replica in self.world.replicas.items():
-            if replica.node.applied and not replica.node.fresh and name != self.deeds.unreached:
+            if (
+                replica.node.applied_index
+                and not replica.node.has_fresh_disk
+                and name != self.deeds.unreached
+            ):
                 self.solid.add(name)
 
     # ---- links
@@ -376,7 +380,7 @@ def _place(share: str, count: int) -> int:
 
 
 def _lose_segment(disk: SimDisk, fault: Fault) -> Callable[[], None] | None:
-    segments = [name for name in disk.names() if name.endswith(".wal")]
+    segments = [name for name in disk.file_names() if name.endswith(".wal")]
     if len(segments) < 2:  # without its only one the log is that of a new disk: see `wipe`
         return None
     lost = segments[_place(fault.arguments[1], len(segments))]

@@ -19,6 +19,7 @@ from wherry.api.errors import UnavailableError
 from wherry.store.kv import (
     CompactedError,
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
@@ -26,7 +27,6 @@ from wherry.store.kv import (
     Put,
     Range,
     RangeResult,
-    Target,
 )
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
@@ -335,5 +335,5 @@ def _brief(events: list[Event]) -> list[tuple[bytes, int]]:
 
 def _holds(key: str, expected: str | None) -> Compare:
     if expected is None:
-        return Compare(key.encode(), Target.VERSION, "=", 0)
-    return Compare(key.encode(), Target.VALUE, "=", expected.encode())
+        return Compare(key.encode(), CompareTarget.VERSION, "=", 0)
+    return Compare(key.encode(), CompareTarget.VALUE, "=", expected.encode())

@@ -7,21 +7,21 @@ from typing import Any
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster, SimDisk, SimMember
 from support.waiting import eventually
-from wherry.store.members.join import told
+from wherry.store.members.join import join_response
 from wherry.store.members.membership import (
     AddMember,
     Change,
-    Configuration,
+    MemberConfiguration,
     MemberError,
     MemberInfo,
     PromoteMember,
 )
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RaftNode
 
 Cluster = SimCluster[int]
 Member = SimMember[int]
-Answer = tuple[MemberInfo, ...] | MemberError | Lost
+Answer = tuple[MemberInfo, ...] | MemberError | NoResult
 
 
 def cluster(names: str = "abc", seed: int = 1, **config: Any) -> Cluster:
@@ -48,12 +48,12 @@ def others(world: Cluster, *members: Member) -> list[Member]:
 
 async def settled(world: Cluster) -> Member:
     """Wait until all the first members' disks may vote, and return the leader."""
-    await eventually(lambda: not any(node(one).fresh for one in world.alive()))
+    await eventually(lambda: not any(node(one).has_fresh_disk for one in world.alive()))
     return await world.leader()
 
 
-def number(configuration: Configuration, name: str) -> int:
-    found = configuration.named(name)
+def number(configuration: MemberConfiguration, name: str) -> int:
+    found = configuration.find_by_name(name)
     assert found is not None, f"{name} is no member"
     return found.id
 
@@ -74,19 +74,19 @@ async def change(world: Cluster, asked: Change, *, within_s: float = 20.0) -> An
         while not got and loop.time() < deadline:
             await asyncio.sleep(0.01)
         assert got, "no answer"
-        if got[0] not in (Lost.BUSY, Lost.NOT_LEADER):
+        if got[0] not in (NoResult.BUSY, NoResult.NOT_LEADER):
             return got[0]
         await asyncio.sleep(0.02)
 
 
-def tell(world: Cluster, name: str, configuration: Configuration) -> None:
+def tell(world: Cluster, name: str, configuration: MemberConfiguration) -> None:
     """Have a member start, when it does, as its operator would with an empty disk: told who belongs."""
-    info = configuration.named(name)
+    info = configuration.find_by_name(name)
     assert info is not None
-    world.joined[name] = told(configuration, info)
+    world.joined[name] = join_response(configuration, info)
 
 
-def arrive(world: Cluster, name: str, configuration: Configuration) -> Member:
+def arrive(world: Cluster, name: str, configuration: MemberConfiguration) -> Member:
     """Start a member that was added, with an empty disk."""
     member = world.members[name] = SimMember(name, SimDisk(world.rng))
     tell(world, name, configuration)
@@ -111,8 +111,8 @@ async def promote(world: Cluster, name: str) -> Answer:
         await asyncio.sleep(0.05)
 
 
-async def propose(member: Member, *values: int) -> list[int | Lost]:
-    got: list[int | Lost] = []
+async def propose(member: Member, *values: int) -> list[int | NoResult]:
+    got: list[int | NoResult] = []
     for value in values:
         node(member).propose(b"%08d" % value, got.append)
     await eventually(lambda: len(got) == len(values))

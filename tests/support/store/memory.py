@@ -4,12 +4,12 @@ from dataclasses import dataclass
 from random import Random
 
 from support.store.sim import SimDisk
-from wherry.store.members.membership import Configuration
+from wherry.store.members.membership import MemberConfiguration
 from wherry.store.mvcc.entry import Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.entry import Entry
-from wherry.store.raft.link import Receiver
+from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
 from wherry.store.raft.node import RaftNode
@@ -22,7 +22,7 @@ class Memory:
     hard: tuple[int, str | None, bool]  # term, vote, whether it may have forgotten something
     base: int  # the last entry in its snapshot
     last: int
-    configuration: Configuration  # in force
+    configuration: MemberConfiguration  # in force
     entries: dict[int, Entry]
 
     def same(self, other: "Memory") -> bool:
@@ -33,13 +33,13 @@ class Memory:
 
 
 class _NoLink:
-    def follow(self, configuration: Configuration) -> None:
+    def set_peers(self, configuration: MemberConfiguration) -> None:
         pass
 
     def send(self, member: str, message: Message) -> bool:
         return False
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         raise AssertionError("only its memory is wanted")
 
 
@@ -59,5 +59,7 @@ def read_back(config: RaftConfig, disk: SimDisk) -> Memory | None:
     wal = node._wal
     assert wal is not None
     entries = {entry[1]: entry for entry in wal.entries}
-    last = max(entries, default=node.applied)
-    return Memory((wal.term, wal.vote, wal.fresh), node.applied, last, node.configuration, entries)
+    last = max(entries, default=node.applied_index)
+    return Memory(
+        (wal.term, wal.vote, wal.fresh), node.applied_index, last, node.configuration, entries
+    )

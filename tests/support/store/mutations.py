@@ -21,13 +21,13 @@ from support.store import scenarios_rollback as rollback
 from support.store.fuzz import Plan, fuzz
 from support.store.world import StoreWorld
 from wherry.store.members import membership
-from wherry.store.mvcc.entry import Command, Done, Origin, Outcome
+from wherry.store.mvcc.entry import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.store.raft import core, record, snapshot, wal
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm, RaftCore
-from wherry.store.raft.match import Append, Matched, Reject
+from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
@@ -147,7 +147,7 @@ def _log_checksum_unchecked(patch: Patch) -> None:
 
 
 def _snapshot_checksum_unchecked(patch: Patch) -> None:
-    patch.set(snapshot, "verify", lambda _disk, _name: None)
+    patch.set(snapshot, "verify_snapshot", lambda _disk, _name: None)
 
 
 def _missing_segment_unnoticed(patch: Patch) -> None:
@@ -158,41 +158,41 @@ def _missing_segment_unnoticed(patch: Patch) -> None:
 
 
 def _ack_without_term(patch: Patch) -> None:
-    on_ack = RaftCore._take_ack
+    on_ack = RaftCore._process_ack
 
     def any_term(self: Any, node: Any, ack: msg.Ack) -> None:
         on_ack(self, node, msgspec.structs.replace(ack, term=self.term))
 
-    patch.set(RaftCore, "_take_ack", any_term)
+    patch.set(RaftCore, "_process_ack", any_term)
 
 
 def _blind_truncation(patch: Patch) -> None:
-    match = vars(core)["match"]
+    match = vars(core)["match_entries"]
 
-    def blind(log: Any, **sent: Any) -> Reject | Matched | Append:
-        decision: Reject | Matched | Append = match(log, **sent)
-        kept = isinstance(decision, Matched) and decision.index < sent["last"]
+    def blind(log: Any, **sent: Any) -> RejectEntries | AlreadyMatched | AppendMissing:
+        decision: RejectEntries | AlreadyMatched | AppendMissing = match(log, **sent)
+        kept = isinstance(decision, AlreadyMatched) and decision.index < sent["last"]
         if kept and sent["prev_index"] >= sent["commit"]:
-            return Append(sent["prev_index"], sent["prev_term"], 0)
+            return AppendMissing(sent["prev_index"], sent["prev_term"], 0)
         return decision
 
-    patch.set(core, "match", blind)
+    patch.set(core, "match_entries", blind)
 
 
 def _commit_unmatched(patch: Patch) -> None:
     """A follower believes the leader's commit index whatever it holds itself."""
-    heard = RaftCore._heard
+    heard = RaftCore._record_leader_contact
     on_append = RaftCore._on_append
 
     def believe(self: Any, node: Any, message: msg.Append) -> None:
-        self._believed = min(message.commit, self.last)
+        self._believed = min(message.commit, self.last_index)
         on_append(self, node, message)
 
     def commit(self: Any, node: Any, term: int, read: int, _commit: int) -> None:
         heard(self, node, term, read, getattr(self, "_believed", _commit))
 
     patch.set(RaftCore, "_on_append", believe)
-    patch.set(RaftCore, "_heard", commit)
+    patch.set(RaftCore, "_record_leader_contact", commit)
 
 
 def _commit_of_older_terms(patch: Patch) -> None:
@@ -212,7 +212,7 @@ def _no_pre_vote(patch: Patch) -> None:
         self._campaign = True
         self._election_deadline = float("-inf")
 
-    patch.set(RaftCore, "_ask_before_campaign", campaign)
+    patch.set(RaftCore, "_start_pre_vote", campaign)
 
 
 def _read_without_quorum(patch: Patch) -> None:
@@ -229,16 +229,16 @@ def _vouch_of_any_size(patch: Patch) -> None:
     def suffices(self: Any, vouch: FollowerTerm) -> bool:
         return bool(vouch.term == self.term)
 
-    patch.set(RaftCore, "_suffices", suffices)
+    patch.set(RaftCore, "_forms_quorum_with", suffices)
 
 
 def _fresh_confirms(patch: Patch) -> None:
-    on_ack = RaftCore._take_ack
+    on_ack = RaftCore._process_ack
 
     def confirming(self: Any, node: Any, ack: msg.Ack) -> None:
         on_ack(self, node, msgspec.structs.replace(ack, fresh=False))
 
-    patch.set(RaftCore, "_take_ack", confirming)
+    patch.set(RaftCore, "_process_ack", confirming)
 
 
 def _read_before_noop(patch: Patch) -> None:
@@ -266,20 +266,20 @@ def _fresh_votes(patch: Patch) -> None:
 
 def _learner_counted(patch: Patch) -> None:
     """Whoever is given everything counts."""
-    adopt = RaftCore._adopt
+    adopt = RaftCore._adopt_latest_configuration
 
     def adopted(self: Any) -> None:
         adopt(self)
         self._other_voters = set(self._peers.values())
 
-    patch.set(RaftCore, "_adopt", adopted)
+    patch.set(RaftCore, "_adopt_latest_configuration", adopted)
 
 
 def _changes_at_once(patch: Patch) -> None:
     """A change may be made while the last one is not committed."""
 
     def checked(self: Any, asked: Any, new_id: int) -> Any:
-        return membership.change(self.configuration, asked, new_id, self.progress)
+        return membership.apply_change(self.configuration, asked, new_id, self.progress)
 
     patch.set(RaftCore, "check_change", checked)
 
@@ -288,33 +288,33 @@ def _changes_at_once(patch: Patch) -> None:
 
 
 def _match_index_never_lowered(patch: Patch) -> None:
-    take = RaftCore._take_ack
+    take = RaftCore._process_ack
 
     def keeping(self: Any, node: Any, ack: msg.Ack) -> None:
         if not (ack.reset and ack.next_index <= self._match_index.get(node, 0)):
             take(self, node, ack)
 
-    patch.set(RaftCore, "_take_ack", keeping)
+    patch.set(RaftCore, "_process_ack", keeping)
 
 
 def _shrunk_log_unnoticed(patch: Patch) -> None:
-    patch.set(RaftCore, "_held_by", lambda _self, _node: 0)
+    patch.set(RaftCore, "_highest_index_held", lambda _self, _node: 0)
 
 
 def _votes_at_once(patch: Patch) -> None:
-    patch.set(RaftCore, "_unchecked", property(lambda _self: False))
+    patch.set(RaftCore, "_awaits_rollback_check", property(lambda _self: False))
 
 
 def _committed_entries_not_compared(patch: Patch) -> None:
-    patch.set(core, "contradicts", lambda *_: None)
+    patch.set(core, "first_conflict_index", lambda *_: None)
 
 
 def _only_terms_compared(patch: Patch) -> None:
-    patch.set(core, "checksum", lambda _entry: 0)
+    patch.set(core, "entry_checksum", lambda _entry: 0)
 
 
 def _introductions_ignored(patch: Patch) -> None:
-    patch.set(RaftCore, "introduced", lambda *_: None)
+    patch.set(RaftCore, "check_peer_membership", lambda *_: None)
 
 
 def _uncommitted_members_claimed(patch: Patch) -> None:
@@ -325,10 +325,10 @@ def _uncommitted_members_claimed(patch: Patch) -> None:
 
 
 def _no_sessions(patch: Patch) -> None:
-    def always(self: MvccState, _origin: Origin, command: Command) -> Outcome:
-        return self._perform(command)
+    def always(self: MvccState, _origin: CommandOrigin, command: Command) -> Outcome:
+        return self._execute_command(command)
 
-    patch.set(MvccState, "_once", always)
+    patch.set(MvccState, "_apply_once", always)
 
 
 def _watch_off_by_one(patch: Patch) -> None:
@@ -353,7 +353,7 @@ def _leases_of_an_earlier_reign(patch: Patch) -> None:
 
 def _shown_by_anybody(patch: Patch) -> None:
     """A replica shows its revision though others can make newer ones."""
-    patch.set(RaftNode, "alone", property(lambda self: self._core is not None))
+    patch.set(RaftNode, "is_sole_voter_caught_up", property(lambda self: self._core is not None))
 
 
 def _shown_late(patch: Patch) -> None:
@@ -361,9 +361,9 @@ def _shown_late(patch: Patch) -> None:
     on_applied = Replica._on_applied
 
     def applied(self: Any) -> None:
-        self._show_revision = lambda: None
+        self._publish_revision = lambda: None
         on_applied(self)
-        del self._show_revision
+        del self._publish_revision
 
     patch.set(Replica, "_on_applied", applied)
 
@@ -375,7 +375,7 @@ def _expire_anew_granted(patch: Patch) -> None:
         self._end_leases([lease for lease, _ in command.leases if lease in self.leases])
         return Done(self.revision)
 
-    patch.set(MvccState, "_expire", any_serial)
+    patch.set(MvccState, "_expire_leases", any_serial)
 
 
 MUTATIONS = (

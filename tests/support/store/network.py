@@ -9,8 +9,8 @@ import hashlib
 from collections.abc import Callable
 from random import Random
 
-from wherry.store.members.membership import Configuration
-from wherry.store.raft.link import Receiver
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Message, decode, encode
 
 CALM_S = (0.0002, 0.003)
@@ -41,13 +41,13 @@ class SimNetwork:
         self.cut: set[tuple[str, str]] = set()
         self.slow: dict[tuple[str, str], float] = {}
         self.held: dict[str, float] = {}
-        self.receivers: dict[str, Receiver] = {}
+        self.receivers: dict[str, LinkReceiver] = {}
         self.sent: dict[str, int] = {}
         self.trace = hashlib.sha256()
         self.on_send: Callable[[str, Message], None] = lambda _who, _message: None
         self.on_arrive: Callable[[str, str, Message], None] = lambda _from, _to, _message: None
         self.clusters: dict[str, str] = {}
-        self._met: dict[tuple[str, str], tuple[Receiver, Receiver]] = {}
+        self._met: dict[tuple[str, str], tuple[LinkReceiver, LinkReceiver]] = {}
         self._refused: set[str] = set()  # stopped by an introduction: none of its messages was sent
         self._taps: dict[str, list[Message]] = {}
 
@@ -84,7 +84,7 @@ class SimNetwork:
         left = max(loop.time(), self.held.get(way[0], 0.0))
         loop.call_at(left + delay_s, self._arrive, way, self.receivers[way[1]], data)
 
-    def _arrive(self, way: tuple[str, str], receiver: Receiver, data: bytes) -> None:
+    def _arrive(self, way: tuple[str, str], receiver: LinkReceiver, data: bytes) -> None:
         source, target = way
         if self.receivers.get(target) is not receiver or way in self.cut:
             return
@@ -97,7 +97,7 @@ class SimNetwork:
             self.on_arrive(source, target, message)
             receiver.receive(source, message)
 
-    def _introduced(self, way: tuple[str, str], receiver: Receiver) -> bool:
+    def _introduced(self, way: tuple[str, str], receiver: LinkReceiver) -> bool:
         """Do once for two processes what `Hello` does for a connection; False: it is refused."""
         source, target = way
         if self.clusters.get(source) != self.clusters.get(target):
@@ -105,10 +105,10 @@ class SimNetwork:
         sender = self.receivers.get(source)
         if sender is None or self._met.get(way) == (sender, receiver):
             return source not in self._refused
-        if not receiver.introduced(source, sender.committed_members):
+        if not receiver.check_peer_membership(source, sender.committed_members):
             self._refused.add(target)
             return False
-        if not sender.introduced(target, receiver.committed_members):
+        if not sender.check_peer_membership(target, receiver.committed_members):
             self._refused.add(source)
             return False
         self._met[way] = (sender, receiver)
@@ -118,22 +118,22 @@ class SimNetwork:
         """A member waits for its disk, and does nothing else."""
         self.held[name] = until
 
-    def join(self, name: str, receiver: Receiver) -> None:
+    def join(self, name: str, receiver: LinkReceiver) -> None:
         others = dict(self.receivers)
         self.receivers[name] = receiver
         self._refused.discard(name)
         for other, its in others.items():
-            receiver.connected(other)
-            its.connected(name)
+            receiver.on_connected(other)
+            its.on_connected(name)
 
-    def leave(self, name: str, receiver: Receiver) -> None:
+    def leave(self, name: str, receiver: LinkReceiver) -> None:
         if self.receivers.get(name) is not receiver:
             return
         del self.receivers[name]
         self.held.pop(name, None)
         for its in self.receivers.values():
-            its.disconnected(name)
-            its.hung_up(name)
+            its.on_disconnected(name)
+            its.on_incoming_closed(name)
 
     def partition(self, *groups: set[str]) -> None:
         """Cut every link between members of different groups."""
@@ -159,13 +159,13 @@ class SimLink:
         self._network = network
         self._name = name
 
-    def follow(self, configuration: Configuration) -> None:
+    def set_peers(self, configuration: MemberConfiguration) -> None:
         """Everybody reaches everybody."""
 
     def send(self, member: str, message: Message) -> bool:
         return self._network.send(self._name, member, message)
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         self._network.join(self._name, receiver)
         try:
             await asyncio.get_running_loop().create_future()

@@ -24,10 +24,10 @@ from typing import Any
 from support.store.network import SimNetwork
 from support.store.sim import SimDisk
 from support.store.world import StoreWorld
-from wherry.store.members.membership import Configuration
+from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import Lost
-from wherry.store.raft.record import HARD, records
+from wherry.store.raft.machine import NoResult
+from wherry.store.raft.record import HARD, iter_records
 from wherry.store.replica import Replica
 
 _OTHERS_EACH = 4  # looks
@@ -95,7 +95,7 @@ class Probes:
         known = self._terms.setdefault(applied, term)
         if known != term:
             self._complain(f"{name} applied entry {applied} of term {term}, others of {known}")
-        if wal.durable and self._is_solid(name):
+        if wal.is_durable and self._is_solid(name):
             self._held[name] = max(self._held.get(name, 0), applied)
 
     def _look_at_leader(self, name: str, core: Any) -> None:
@@ -121,7 +121,7 @@ class Probes:
         if core._wal.term_at(last) != self._terms[last]:
             self._complain(f"{name} leads in term {core.term} without entry {last}")
 
-    def _majority_has(self, index: int, configuration: Configuration) -> bool:
+    def _majority_has(self, index: int, configuration: MemberConfiguration) -> bool:
         voters = [one.key for one in configuration.voters]
         have = sum(
             max(self._durable.get(name, 0), self._lost.get(name, 0)) >= index for name in voters
@@ -140,8 +140,8 @@ class Probes:
         """Ask for a read: whoever answers must cover what had been applied anywhere."""
         replica.read_index(functools.partial(self._read_index, name, self._applied))
 
-    def _read_index(self, name: str, least: int, got: int | Lost) -> None:
-        if isinstance(got, Lost):
+    def _read_index(self, name: str, least: int, got: int | NoResult) -> None:
+        if isinstance(got, NoResult):
             return
         self.reads += 1
         if got < least:
@@ -153,7 +153,7 @@ class Probes:
         """A member starts: what it syncs is followed."""
         self._heard.pop(name, None)
         disk = self._world.disks[name]
-        if not disk.names():
+        if not disk.file_names():
             self.forget(name)
         disk.on_sync = functools.partial(self._synced, name, replica)
 
@@ -164,7 +164,7 @@ class Probes:
 
     def _see_disk(self, name: str, wal: Any) -> None:
         """Note what is durable: what was written last may have outlived a crash unsynced."""
-        if wal.entries and wal.durable and not self._world.disks[name].unsynced(".wal"):
+        if wal.entries and wal.is_durable and not self._world.disks[name].unsynced(".wal"):
             self._durable[name] = wal.entries[-1][1]
 
     def _synced(self, name: str, replica: Replica) -> None:
@@ -186,7 +186,7 @@ class Probes:
         core: Any = replica.node._core
         disk = self._world.disks[name]
         kind = type(message).__name__
-        if not core._wal.durable or disk.unsynced(".wal"):
+        if not core._wal.is_durable or disk.unsynced(".wal"):
             self._complain(f"{name} said {kind} before that was on its disk")
         elif isinstance(message, msg.Vote | msg.RequestVote) and _forgets(disk, message.term):
             self._complain(f"{name} said {kind}, and a crash would make it forget its vote")
@@ -205,6 +205,6 @@ def _now() -> float:
 
 def _forgets(disk: SimDisk, term: int) -> bool:
     """Whether the disk's last word is not a vote in this term. Every segment begins with one."""
-    newest = max(name for name in disk.names() if name.endswith(".wal"))
-    hard = [(a, vote) for _, kind, a, _, vote in records(disk.read(newest)) if kind == HARD]
+    newest = max(name for name in disk.file_names() if name.endswith(".wal"))
+    hard = [(a, vote) for _, kind, a, _, vote in iter_records(disk.read(newest)) if kind == HARD]
     return not hard or hard[-1][0] != term or not hard[-1][1]

@@ -18,17 +18,17 @@ from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_comman
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 
 
 def a_late_acknowledgement_of_an_older_term() -> None:
     async def main() -> None:
         world, leader, one, other = await three()
         world.network.partition({leader.name}, {one.name, other.name})
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(leader).propose(b"00000002", got.append)
         await asyncio.sleep(0.05)
-        stale = msg.Ack(node(leader).term - 1, 99, node(leader)._core.last + 1, True, False)
+        stale = msg.Ack(node(leader).term - 1, 99, node(leader)._core.last_index + 1, True, False)
         node(leader).receive(one.name, stale)
         await asyncio.sleep(0.05)
         assert not got, "committed by the word of an older term"
@@ -66,7 +66,7 @@ def a_heartbeat_to_who_has_entries_of_its_own() -> None:
         await asyncio.sleep(0.05)
         beat = msg.Append(node(old).term + 1, 0, common[1] + 5, common[1], common[2], [])
         node(old).receive(one.name, beat)
-        commit = node(old).commit
+        commit = node(old).commit_index
         assert commit <= common[1], f"committed {commit}, and compared up to {common[1]}"
         await world.stop()
 
@@ -91,7 +91,7 @@ def an_entry_of_an_older_term_on_a_majority() -> None:
         ack = msg.Ack(node(leader).term, 0, entry[1] + 1, success=True, reset=False)
         node(leader).receive(one.name, ack)
         await asyncio.sleep(0.05)
-        assert node(leader).commit < entry[1], "an entry of an older term was counted"
+        assert node(leader).commit_index < entry[1], "an entry of an older term was counted"
         await world.stop()
 
     run(main())
@@ -115,10 +115,10 @@ def a_deposed_leader_is_asked_to_read() -> None:
         world, old, one, other = await three()
         world.network.partition({old.name}, {one.name, other.name})
         await asyncio.sleep(0.3)  # it believes for a while yet that it leads
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(old).read_index(got.append)
         await eventually(lambda: bool(got), within_s=3)
-        assert isinstance(got[0], Lost), "a leader without a majority answered a read"
+        assert isinstance(got[0], NoResult), "a leader without a majority answered a read"
         await world.stop()
 
     run(main())
@@ -131,16 +131,16 @@ def two_of_five_are_asked_to_read() -> None:
         world = cluster("abcde")
         old = await settled(world)
         follower, *rest = others(world, old)
-        vouch = FollowerTerm(follower.name, node(follower).following_term)
+        vouch = FollowerTerm(follower.name, node(follower).forwarded_read_term)
         world.network.partition({old.name, follower.name}, {member.name for member in rest})
         await eventually(lambda: any(node(member).is_leader for member in rest))
         (new,) = (member for member in rest if node(member).is_leader)
         assert await write(new, 2)
         assert node(old).is_leader, "it believes for a while yet that it leads"
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(old).read_index(got.append, vouch)
         await eventually(lambda: bool(got), within_s=3)
-        assert isinstance(got[0], Lost), "a leader without a majority answered a read"
+        assert isinstance(got[0], NoResult), "a leader without a majority answered a read"
         await world.stop()
 
     run(main())
@@ -160,11 +160,11 @@ def a_follower_forgot_whom_it_follows() -> None:
         world.network.partition({old.name, voter.name}, {new.name})
         world.start(voter.name)
         assert node(old).is_leader, "it believes for a while yet that it leads"
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(old).read_index(got.append)
         await eventually(lambda: node(voter).leader == old.name, step_s=0.001)
         await asyncio.sleep(3)
-        assert all(isinstance(one, Lost) for one in got), "a stale read: 2 was acknowledged"
+        assert all(isinstance(one, NoResult) for one in got), "a stale read: 2 was acknowledged"
         await world.stop()
 
     run(main())
@@ -186,13 +186,13 @@ def a_new_leader_is_asked_before_its_first_entry_is_committed() -> None:
         (now,) = new()
         behind = other if now is one else one
         world.network.partition({now.name}, {behind.name})
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(now).read_index(got.append)
         await asyncio.sleep(0.01)
         # A follower that is behind says so first: that confirms who leads, and commits nothing.
         node(now).receive(behind.name, msg.Ack(node(now).term, 10_000, 2, False, True))
         await asyncio.sleep(0.05)
-        if got and not isinstance(got[0], Lost):
+        if got and not isinstance(got[0], NoResult):
             assert 2 in now.machine.seen, "stale read: an acknowledged write is not there"
         await world.stop()
 
@@ -241,7 +241,7 @@ def a_leader_comes_back_and_remembers_old_deadlines() -> None:
 
 
 async def _hand_over(world: StoreWorld, leader: str) -> None:
-    await world.replicas[leader].hand_over()
+    await world.replicas[leader].transfer_leadership()
     await eventually(lambda: world.leader() not in (None, leader), within_s=10)
 
 
@@ -273,7 +273,7 @@ def a_second_change_is_asked_for_at_once() -> None:
     async def main() -> None:
         world, leader, _, _ = await three()
         ask(leader, AddMember("d", "d:1", learner=True))
-        assert ask(leader, AddMember("e", "e:1")) == [Lost.BUSY], "two changes at once"
+        assert ask(leader, AddMember("e", "e:1")) == [NoResult.BUSY], "two changes at once"
         await world.stop()
 
     run(main())

@@ -9,7 +9,7 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
 from wherry.store.raft.disk import CorruptError
-from wherry.store.raft.snapshot import snapshots
+from wherry.store.raft.snapshot import list_snapshots
 
 
 async def _survives(world: Cluster, value: int, alive: tuple[Member, Member]) -> None:
@@ -89,14 +89,14 @@ def a_member_comes_back_to_damaged_snapshots() -> None:
 
     async def main() -> None:
         world, leader, member = await _a_follower_with_a_past()
-        kept = snapshots(member.disk)
+        kept = list_snapshots(member.disk)
         for damaged in kept:
             _change_a_number(member, damaged.name)
         await _refuses(world, member, "the checksum at offset")
         _change_a_number(member, kept[0].name)  # back again
         world.start(member.name)
         await eventually(lambda: member.machine.log == leader.machine.log, within_s=5)
-        assert kept[-1] not in snapshots(member.disk), "somebody may be sent what is damaged"
+        assert kept[-1] not in list_snapshots(member.disk), "somebody may be sent what is damaged"
         assert await write(leader, 60)
         await eventually(lambda: 60 in member.machine.seen, within_s=5)
         assert not world.failures, _first(world.failures)
@@ -149,7 +149,7 @@ async def _refuses(world: Cluster, member: Member, reason: str) -> None:
 
 
 def _segments(member: Member) -> list[str]:
-    return [name for name in member.disk.names() if name.endswith(".wal")]
+    return [name for name in member.disk.file_names() if name.endswith(".wal")]
 
 
 def _change_a_number(member: Member, name: str) -> None:

@@ -20,7 +20,9 @@ async def _begun(names: str = "abc", **config: int) -> tuple[Cluster, Member, li
     world.start_all()
     leader = await world.leader()
     assert await write(leader, 1)
-    await eventually(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
+    await eventually(
+        lambda: all(not node(m).has_fresh_disk and m.machine.log == [1] for m in world.alive())
+    )
     return world, leader, [one for one in world.alive() if one is not leader]
 
 
@@ -48,7 +50,7 @@ def a_follower_is_rolled_back() -> None:
         world.start(one.name)
         await asyncio.sleep(0.5)
         assert one.machine.log == leader.machine.log, "it does not catch up"
-        assert not node(one).fresh, "it has caught up, and does not count"
+        assert not node(one).has_fresh_disk, "it has caught up, and does not count"
         assert await write(leader, _MANY), "two of three take no writes"
         await world.stop()
 
@@ -129,7 +131,7 @@ async def _lose_writes(*, same_term: bool, another_election: bool = False) -> No
     await asyncio.sleep(3)
     assert _has_diverged(world, "differs at entry"), "two histories are served as one"
     assert leader.node is None
-    assert b"%08d" % (_MANY - 1) in leader.disk.read(leader.disk.names()[0])
+    assert b"%08d" % (_MANY - 1) in leader.disk.read(leader.disk.file_names()[0])
     await world.stop()
 
 
@@ -158,7 +160,7 @@ async def _first_member_rolled_back(fellows: str, *, with_learner: bool) -> None
     for _ in range(5):
         await world.kill("a")
         world.start("a")
-        await eventually(lambda: node(first).ready)
+        await eventually(lambda: node(first).is_ready)
     await _write_many(first)
     await asyncio.sleep(3)
     terms = [node(world.members[name]).term for name in fellows]
@@ -190,8 +192,8 @@ def a_lone_member_meets_a_member_whose_addition_was_cut_off() -> None:
         await _roll_back(world, first, copy)
         world.start("a")
         world.start("b")
-        await eventually(lambda: node(first).ready and learner.node is not None)
-        node(first).introduced("b", node(learner).committed_members)
+        await eventually(lambda: node(first).is_ready and learner.node is not None)
+        node(first).check_peer_membership("b", node(learner).committed_members)
         await asyncio.sleep(1)
         assert not world.failures, "stopped by a configuration that was not committed"
         await world.stop()

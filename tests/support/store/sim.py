@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 from support.store.network import SimNetwork
 from wherry.store.raft.disk import DiskFile
-from wherry.store.raft.machine import Joined, Machine, RaftConfig
+from wherry.store.raft.machine import JoinResult, RaftConfig, StateMachine
 from wherry.store.raft.node import RaftNode
 
 T = TypeVar("T")
@@ -140,7 +140,7 @@ class SimDisk:
                 kept = 0
             del content.data[content.durable + kept :]
 
-    def names(self) -> list[str]:
+    def file_names(self) -> list[str]:
         return sorted(self._files)
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -161,7 +161,7 @@ class SimDisk:
         content.reserved = reserve_bytes
         return SimFile(self, content)
 
-    def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
+    def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
         content = self._files[name]
         del content.data[end:]
         content.data += bytes(end - len(content.data))  # the zeros that were reserved
@@ -180,7 +180,7 @@ class SimDisk:
     def delete(self, name: str) -> None:
         self._files.pop(name, None)
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run_blocking(self, call: Callable[[], T]) -> T:
         await asyncio.sleep(self.slow_s)
         return call()
 
@@ -247,7 +247,7 @@ class SimCluster(Generic[R]):
         self,
         names: tuple[str, ...],
         rng: Random,
-        machine: Callable[[], Machine[R]],
+        machine: Callable[[], StateMachine[R]],
         **config: Any,
     ) -> None:
         self.rng = rng
@@ -258,7 +258,7 @@ class SimCluster(Generic[R]):
         self._machine = machine
         self._config = config
         self._first = names
-        self.joined: dict[str, Joined] = {}  # who came later, and what it was told
+        self.joined: dict[str, JoinResult] = {}  # who came later, and what it was told
         self.failures: list[BaseException] = []
 
     def alive(self) -> list[SimMember[R]]:
@@ -314,7 +314,7 @@ class SimCluster(Generic[R]):
         loop = asyncio.get_running_loop()
         deadline = loop.time() + within_s
         while True:
-            ready = [m for m in self.leaders() if m.node is not None and m.node.ready]
+            ready = [m for m in self.leaders() if m.node is not None and m.node.is_ready]
             if len(ready) == 1:
                 return ready[0]
             assert not self.failures, self.failures

@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Sequence
 from random import Random
 
-from wherry.store.rpc.net import Accept, Connection, Handler, Identity, Listener
+from wherry.store.rpc.net import Accept, Connection, ConnectionHandler, Listener, PeerIdentity
 
 
 class SimStreams:
@@ -72,7 +72,7 @@ class HostNetwork:
         self._streams = streams
         self._host = host
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         streams = self._streams
         await asyncio.sleep(streams.rng.uniform(*streams.delay_s))
         found = [
@@ -112,7 +112,7 @@ class _Listener:
 class SimConnection:
     """One end of a connection."""
 
-    identity: Identity | None = None
+    identity: PeerIdentity | None = None
     buffered_bytes = 0
 
     def __init__(self, streams: SimStreams, host: str, peer_host: str) -> None:
@@ -121,7 +121,7 @@ class SimConnection:
         self.host = host
         self.peer_host = peer_host
         self.other: SimConnection | None = None
-        self.handler: Handler | None = None
+        self.handler: ConnectionHandler | None = None
         self._arrives_at = 0.0
         self._paused = False
         self._held: list[bytes] = []
@@ -147,12 +147,12 @@ class SimConnection:
             except ValueError:
                 self.reset()
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         if self.other is None or self.host != self.peer_host:
             return 0
         return self.streams.pages.get(self.host, 0)
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         await asyncio.sleep(0)
 
     def pause(self) -> None:
@@ -180,4 +180,4 @@ class SimConnection:
         self.streams.connections.discard(self)
         handler, self.handler = self.handler, None
         if handler is not None:
-            handler.closed()
+            handler.on_closed()

@@ -8,7 +8,7 @@ from support.store.members import Cluster, Member
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster
 from support.waiting import eventually
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 
 
 async def three(**config: Any) -> tuple[Cluster, Member, Member, Member]:
@@ -20,7 +20,9 @@ async def three(**config: Any) -> tuple[Cluster, Member, Member, Member]:
     world.start_all()
     leader = await world.leader()
     await write(leader, 1)
-    await eventually(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
+    await eventually(
+        lambda: all(not node(m).has_fresh_disk and m.machine.log == [1] for m in world.alive())
+    )
     one, other = (member for member in world.members.values() if member is not leader)
     return world, leader, one, other
 
@@ -33,10 +35,10 @@ def node(member: Member) -> Any:
 
 async def write(member: Member, value: int, within_s: float = 5.0) -> bool:
     """Whether it was acknowledged."""
-    got: list[int | Lost] = []
+    got: list[int | NoResult] = []
     node(member).propose(b"%08d" % value, got.append)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + within_s
     while not got and loop.time() < deadline:
         await asyncio.sleep(0.0001)
-    return bool(got) and not isinstance(got[0], Lost)
+    return bool(got) and not isinstance(got[0], NoResult)

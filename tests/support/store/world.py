@@ -21,10 +21,10 @@ from support.store.network import SimNetwork
 from support.store.sim import CrashError, SimDisk
 from support.store.streams import SimStreams
 from support.virtual_loop import VirtualClock
-from wherry.store.members.membership import Configuration, initial
-from wherry.store.mvcc.compaction import Compaction
+from wherry.store.members.membership import MemberConfiguration, initial_configuration
+from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import Joined, RaftConfig
+from wherry.store.raft.machine import JoinResult, RaftConfig
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
@@ -65,13 +65,13 @@ class StoreWorld:
         *,
         snapshot_count: int = 50,
         segment_bytes: int = SEGMENT_BYTES,
-        compaction: Compaction | None = None,
+        compaction: CompactionPolicy | None = None,
         peers: SimNetwork | None = None,
     ) -> None:
         self.names = names
         self.rng = rng
         self.streams = streams or SimStreams(rng)
-        self.joined: dict[str, Joined] = {}
+        self.joined: dict[str, JoinResult] = {}
         self.disks: dict[str, SimDisk] = {}
         self.clocks: dict[str, SkewedClock] = {}
         self.replicas: dict[str, Replica] = {}
@@ -83,7 +83,7 @@ class StoreWorld:
         self._segment_bytes = segment_bytes
         self._compaction = compaction
         self._peers = peers
-        self._known = (0, initial("sim", names))
+        self._known = (0, initial_configuration("sim", names))
         for name in names:
             self.add(name)
 
@@ -94,12 +94,12 @@ class StoreWorld:
         if self._peers is not None:
             disk.on_wait = functools.partial(self._peers.hold, name)
 
-    def members(self) -> Configuration:
+    def members(self) -> MemberConfiguration:
         """Return who belongs to the cluster, as whoever has applied most knew it at last."""
         for replica in self.replicas.values():
             node = replica.node
-            if node.members.members and node.applied >= self._known[0]:
-                self._known = (node.applied, node.members)
+            if node.members.members and node.applied_index >= self._known[0]:
+                self._known = (node.applied_index, node.members)
         return self._known[1]
 
     def config(self, name: str) -> RaftConfig:

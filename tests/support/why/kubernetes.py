@@ -31,12 +31,14 @@ def kubernetes(directory: Path) -> Iterator[World]:
         if servers.find(name) is None:
             missing(name, "run scripts/programs and scripts/packages")
     pki = Pki(directory)
-    files = pki.files("apiserver")
+    files = pki.issue_tls_files("apiserver")
     with ExitStack() as stack:
         server = stack.enter_context(servers.kubernetes(directory, files))
         config = directory / "admin.kubeconfig"
         config.write_text(
-            pki.kubeconfig(server.port, pki.user("admin", ("system:masters",)), "default")
+            pki.kubeconfig(
+                server.port, pki.issue_user_entry("admin", ("system:masters",)), "default"
+            )
         )
         for name, *flags in (
             ("kube-scheduler",),

@@ -38,7 +38,7 @@ from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.scheduler.component import Scheduler, SchedulerConfig
-from wherry.store.raft.link import Receiver
+from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
@@ -70,7 +70,7 @@ class World:
         self.wires = Network(Random(self.rng.random()), hop_s=hop_s)
         self.doors = {host: Door(host) for host in self.masters}
         self.streams = Streams(self.wires)
-        self.members: dict[str, tuple[Life, Receiver]] = {}
+        self.members: dict[str, tuple[Life, LinkReceiver]] = {}
         self.disks = {host: SimDisk(Random(self.rng.random())) for host in self.masters}
         self.replicas: dict[str, Replica] = {}
         self.runtimes: dict[str, HollowRuntime] = {}

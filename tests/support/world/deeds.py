@@ -45,7 +45,7 @@ class Deeds:
     def draw(self, deed: Deed) -> tuple[str, Callable[[], Awaitable[None]] | None]:
         """Return a master and the deed; None while the last one's member has not caught up."""
         host = self._rng.choice(self._world.masters)
-        if self.unreached or any(one.node.fresh for one in self._world.replicas.values()):
+        if self.unreached or any(one.node.has_fresh_disk for one in self._world.replicas.values()):
             return host, None
         self.unreached = True
         return host, partial(self._do, deed, host, self._rng.choice(self._copies[host]))
@@ -100,13 +100,15 @@ class Deeds:
             leader = self._world.replicas.get(member.node.leader or "")
             if leader is None or not (leader.node.is_leader and leader.ready):
                 return False
-            committed.append(leader.node.commit)
-            return member.node.fresh or member.node.applied >= committed[0]
+            committed.append(leader.node.commit_index)
+            return member.node.has_fresh_disk or member.node.applied_index >= committed[0]
 
         await eventually(reached)
 
     def one_cluster(self) -> bool:
         """Whether all masters are voters, with one leader and one list of members."""
         nodes = [replica.node for replica in self._world.replicas.values()]
-        whole = all(one.ready and not one.fresh and not one.members.learners for one in nodes)
+        whole = all(
+            one.is_ready and not one.has_fresh_disk and not one.members.learners for one in nodes
+        )
         return whole and len({(one.leader, one.members) for one in nodes}) == 1

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from support.world.net import Life, Network
-from wherry.store.members.membership import Configuration
-from wherry.store.raft.link import Receiver
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Message
-from wherry.store.rpc.net import Accept, Connection, Handler, Identity
+from wherry.store.rpc.net import Accept, Connection, ConnectionHandler, PeerIdentity
 
-APISERVER: Final = Identity("system:apiserver", ("system:masters",))
+APISERVER: Final = PeerIdentity("system:apiserver", ("system:masters",))
 BREAK_S: Final = 3.0
 """After so long a stream that delivers nothing is given up (TCP_USER_TIMEOUT's place)."""
 
@@ -38,7 +38,7 @@ class HostStreams:
         self._streams.listening[endpoint] = (self._host, self._life, accept)
         return _Listener(self._streams, endpoint, self._life)
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         self._life.check()
         wires = self._streams.wires
         await asyncio.sleep(wires.delay_s())
@@ -75,13 +75,15 @@ class _Listener:
 class _End:
     """One side of a connection; implements `Connection`."""
 
-    def __init__(self, wires: Network, host: str, life: Life, identity: Identity | None) -> None:
+    def __init__(
+        self, wires: Network, host: str, life: Life, identity: PeerIdentity | None
+    ) -> None:
         self._wires = wires
         self._host = host
         self._life = life
         self.identity = identity
         self.peer: _End | None = None
-        self.handler: Handler | None = None
+        self.handler: ConnectionHandler | None = None
         self._arrives_s = 0.0
         self._paused: list[bytes] | None = None
         self._watcher: asyncio.TimerHandle | None = None
@@ -112,10 +114,10 @@ class _End:
         elif self.handler is not None:
             self.handler.frames([frame])
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         return 0
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         await asyncio.sleep(0)
 
     def pause(self) -> None:
@@ -142,7 +144,7 @@ class _End:
         if self._watcher is not None:
             self._watcher.cancel()
         if handler is not None and not self._life.over:
-            handler.closed()
+            handler.on_closed()
 
     def close(self) -> None:
         peer = self.peer
@@ -155,14 +157,14 @@ class MemberLink:
     """`PeerLink` between the stores of the masters; loses and reorders as datagrams would."""
 
     def __init__(
-        self, wires: Network, members: "dict[str, tuple[Life, Receiver]]", host: str, life: Life
+        self, wires: Network, members: "dict[str, tuple[Life, LinkReceiver]]", host: str, life: Life
     ) -> None:
         self._wires = wires
         self._members = members
         self._host = host
         self._life = life
 
-    def follow(self, configuration: Configuration) -> None:
+    def set_peers(self, configuration: MemberConfiguration) -> None:
         """The wires reach every host."""
 
     def send(self, member: str, message: Message) -> bool:
@@ -174,25 +176,25 @@ class MemberLink:
         )
         return True
 
-    def _deliver(self, member: str, found: "tuple[Life, Receiver]", message: Message) -> None:
+    def _deliver(self, member: str, found: "tuple[Life, LinkReceiver]", message: Message) -> None:
         life, receiver = found
         same = self._members.get(member) is found
         if same and not life.over and self._wires.connected(self._host, member):
             receiver.receive(self._host, message)
 
-    def _others(self) -> Sequence[tuple[str, Life, Receiver]]:
+    def _others(self) -> Sequence[tuple[str, Life, LinkReceiver]]:
         return [(n, *f) for n, f in self._members.items() if n != self._host and not f[0].over]
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         self._members[self._host] = (self._life, receiver)
         for name, _, other in self._others():
-            receiver.connected(name)
-            other.connected(self._host)
+            receiver.on_connected(name)
+            other.on_connected(self._host)
         try:
             await asyncio.get_running_loop().create_future()
         finally:
             if self._members.get(self._host, (None, None))[1] is receiver:
                 del self._members[self._host]
                 for _, _, other in self._others():
-                    other.disconnected(self._host)
-                    other.hung_up(self._host)
+                    other.on_disconnected(self._host)
+                    other.on_incoming_closed(self._host)

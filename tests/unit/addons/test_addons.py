@@ -8,19 +8,19 @@ from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
 from wherry.cli.up import command
-from wherry.controllers.manifests.file import parse
+from wherry.controllers.manifests.file import parse_manifests
 from wherry.machine import addons
-from wherry.machine.backup.contents import Contents
-from wherry.machine.backup.files import Collection
-from wherry.machine.backup.restore_plan import restored
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
-from wherry.machine.plan import PORTS, Machine, plan, ports_from
+from wherry.machine.backup.contents import BackupContents
+from wherry.machine.backup.files import BackupFileCollection
+from wherry.machine.backup.restore_plan import plan_restored_files
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import PORTS, MachineConfig, plan_processes, ports_from
 from wherry.machine.settings import flags as settings
-from wherry.machine.settings.last_start import known_start, write_last_start
+from wherry.machine.settings.last_start import last_known_start, write_last_start
 from wherry.pki.certificates import identity
 
-HOST = Host("m", "127.0.0.1")
+HOST = ClusterHost("m", "127.0.0.1")
 
 
 @pytest.fixture(autouse=True)
@@ -38,7 +38,7 @@ def two_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def named(path: Path) -> list[str]:
-    return [each.identity.name for each in parse(path.read_bytes())]
+    return [each.identity.name for each in parse_manifests(path.read_bytes())]
 
 
 def test_enable_is_repeatable_and_takes_commas(tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
     tmp_path: Path,
 ) -> None:
     directory = tmp_path / "manifests"
-    addons.write_manifests(directory, addons.find(["plain"]))
+    addons.write_manifests(directory, addons.find_addons(["plain"]))
     (written,) = directory.iterdir()
     assert (written.name, named(written)) == ("wherry-plain.yaml", ["plain-a", "plain-b"])
     text = written.read_text()
@@ -93,15 +93,15 @@ def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_manifests_as_windows_editors_save_them(encoding: str) -> None:
-    (plain,) = addons.find(["plain"])
-    clean = addons.manifest(plain)
+    (plain,) = addons.find_addons(["plain"])
+    clean = addons.joined_manifest(plain)
     for path in plain.folder.glob("manifests/*.yaml"):
         path.write_text(path.read_text() + "\n", encoding, newline="\r\n")
-    assert addons.manifest(plain) == clean
+    assert addons.joined_manifest(plain) == clean
 
 
 def test_a_manifest_that_is_no_text_is_named_and_changes_nothing(tmp_path: Path) -> None:
-    (plain,), directory = addons.find(["plain"]), tmp_path / "manifests"
+    (plain,), directory = addons.find_addons(["plain"]), tmp_path / "manifests"
     addons.write_manifests(directory, [plain])
     (plain.folder / "manifests/b.yaml").write_bytes("# Büro".encode("cp1252"))
     with pytest.raises(ConfigError, match=r"cannot read .*b\.yaml: line 1"):
@@ -110,70 +110,72 @@ def test_a_manifest_that_is_no_text_is_named_and_changes_nothing(tmp_path: Path)
 
 
 def test_an_emptied_manifest_does_not_have_its_objects_deleted() -> None:
-    (plain,) = addons.find(["plain"])
+    (plain,) = addons.find_addons(["plain"])
     (plain.folder / "manifests/b.yaml").write_text("\n")
     with pytest.raises(ConfigError, match=r"b\.yaml is empty"):
-        addons.manifest(plain)
+        addons.joined_manifest(plain)
 
 
 @pytest.mark.parametrize(
     ("given", "image"), [("", "docker.io/library/haproxy:"), ("r/i:1", "r/i:1")]
 )
 def test_the_image_of_ingress_can_be_replaced(given: str, image: str) -> None:
-    (ingress,) = addons.find(["ingress"], {"ingress": given})
-    assert f'image: "{image}' in addons.manifest(ingress)
+    (ingress,) = addons.find_addons(["ingress"], {"ingress": given})
+    assert f'image: "{image}' in addons.joined_manifest(ingress)
 
 
 def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) -> None:
-    off = Machine(HOST, tmp_path, dict(PORTS), frozenset({"master"}), masters=(HOST,))
-    assert plan(replace(off, addons=addons.find(["plain"]))) == plan(off)
-    on = replace(off, addons=addons.find(["plain", "tiny"]))
-    *others, tiny = plan(on)
+    off = MachineConfig(HOST, tmp_path, dict(PORTS), frozenset({"master"}), masters=(HOST,))
+    assert plan_processes(replace(off, addons=addons.find_addons(["plain"]))) == plan_processes(off)
+    on = replace(off, addons=addons.find_addons(["plain", "tiny"]))
+    *others, tiny = plan_processes(on)
     assert (tiny.name, tiny.dispensable) == ("addon-tiny", True)
     added = [
         (p.name, {*p.arguments} ^ {*q.arguments})
-        for p, q in zip(others, plan(off), strict=True)
+        for p, q in zip(others, plan_processes(off), strict=True)
         if p != q
     ]
     assert added == [("apiserver", {"--metrics-of=addon-tiny=10270"})]
-    assert plan(replace(on, ports=ports_from(7000)))[-1].health_port == 7000 + len(PORTS)
+    assert plan_processes(replace(on, ports=ports_from(7000)))[-1].health_port == 7000 + len(PORTS)
     with pytest.raises(ConfigError, match=r"addon-tiny\.crt is missing; run 'wherry init'"):
-        addons.check_certificates(on)
-    initialise(Cluster(tmp_path, (HOST,), ()), now_s=1.8e9)
-    addons.check_certificates(on)
+        addons.ensure_addon_certificates(on)
+    initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), ()), now_s=1.8e9)
+    addons.ensure_addon_certificates(on)
 
 
 def test_masters_whose_certificates_are_older_than_the_process_of_ingress_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    masters = (HOST, Host("n", "127.0.0.2"))
-    initialise(Cluster(tmp_path, masters, ()), now_s=1.8e9)
-    ingress, roles = addons.find(["ingress"]), frozenset({"master"})
-    machine = Machine(HOST, tmp_path, dict(PORTS), roles, masters=masters, addons=ingress)
+    masters = (HOST, ClusterHost("n", "127.0.0.2"))
+    initialise_cluster(ClusterInitOptions(tmp_path, masters, ()), now_s=1.8e9)
+    ingress, roles = addons.find_addons(["ingress"]), frozenset({"master"})
+    machine = MachineConfig(HOST, tmp_path, dict(PORTS), roles, masters=masters, addons=ingress)
     certificate = tmp_path / "pki/addon-ingress.crt"
     certificate.unlink()
-    addons.check_certificates(machine)
+    addons.ensure_addon_certificates(machine)
     assert identity(certificate.read_bytes())[0] == "system:addon:ingress"
     for lacking in (certificate, tmp_path / "pki/ca.key"):
         lacking.unlink()
-    addons.check_certificates(machine)
+    addons.ensure_addon_certificates(machine)
     assert "addon-ingress.crt is missing" in caplog.text
 
 
 def test_a_backup_and_its_restore_keep_the_names(tmp_path: Path) -> None:
-    write_last_start(tmp_path, settings.parse(["--enable=tiny,plain"]), HOST, ready=True)
-    saved = Contents(
+    write_last_start(
+        tmp_path, settings.parse_up_arguments(["--enable=tiny,plain"]), HOST, ready=True
+    )
+    saved = BackupContents(
         release="",
         saved_at=0,
         name=HOST.name,
         address=HOST.address,
         directory=str(tmp_path),
-        flags=Collection(tmp_path, known_start(tmp_path)).flags,
+        flags=BackupFileCollection(tmp_path, last_known_start(tmp_path)).flags,
         all_flags=True,
         named={},
         referring=(),
     )
-    files = restored(saved, {}, HOST, tmp_path, in_place=True).files
+    files = plan_restored_files(saved, {}, HOST, tmp_path, in_place=True).files
     (tmp_path / "machine.yaml").write_bytes(files["machine.yaml"])
     again = command.make_context("up", ["--data-dir", str(tmp_path)])
     assert again.params["enable"] == ("plain", "tiny")

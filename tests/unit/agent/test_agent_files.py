@@ -14,14 +14,14 @@ from support.agent.node_storage import FakeMounter
 from support.objects.agent import REF, pod
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.pod.status.writer import StatusWriter
-from wherry.agent.server.routes import Asked, log_options
+from wherry.agent.server.routes import ParsedRequest, log_options
 from wherry.agent.server.streaming import rewritten_head
 from wherry.agent.spec.views import ConfigMap, Secret
 from wherry.api.errors import BadRequestError, UnavailableError
 from wherry.api.kinds import POD
 from wherry.api.objects import ObjectMeta
 from wherry.client.fake import FakeApi
-from wherry.http.message import Limits, Peer, Request
+from wherry.http.message import Limits, RemoteClient, Request
 from wherry.http.parser import RequestParser
 
 
@@ -52,20 +52,20 @@ def test_the_checkpoint_gives_back_what_it_took(tmp_path: Path) -> None:
     assert mode == 0o600
 
 
-def request(target: str, method: str = "GET", headers: str = "") -> Asked:
+def request(target: str, method: str = "GET", headers: str = "") -> ParsedRequest:
     found: list[Request] = []
-    parser = RequestParser(Limits(), Peer(), found.append, lambda: None)
+    parser = RequestParser(Limits(), RemoteClient(), found.append, lambda: None)
     parser.feed(f"{method} {target} HTTP/1.1\r\nHost: n\r\n{headers}\r\n".encode(), lambda: True)
-    return Asked(found[0])
+    return ParsedRequest(found[0])
 
 
 def test_a_request_is_read() -> None:
     got = request("/exec/ns/p/c?command=sh&command=-c%20x&input=1&tty=true&e=")
     assert (got.method, got.parts) == ("GET", ["exec", "ns", "p", "c"])
-    assert got.texts("command") == ["sh", "-c x"]
-    assert got.flag("input", "stdin")
-    assert got.flag("tty")
-    assert not got.flag("e")
+    assert got.query_values("command") == ["sh", "-c x"]
+    assert got.query_flag("input", "stdin")
+    assert got.query_flag("tty")
+    assert not got.query_flag("e")
     assert got.headers == {"host": "n"}
 
 
@@ -120,7 +120,7 @@ def test_statuses_are_gathered_retried_and_followed_by_the_deletion() -> None:
         task = asyncio.get_running_loop().create_task(writer.run())
 
         def put(phase: str, **more: Any) -> None:
-            writer.set(ref, {"phase": phase}, conflicted=lambda: None, **more)
+            writer.queue_status(ref, {"phase": phase}, conflicted=lambda: None, **more)
 
         put("Pending")
         put("Running")
@@ -148,7 +148,9 @@ def test_a_stale_revision_makes_the_worker_look_again() -> None:
         writer = StatusWriter(api, Random(1))
         task = asyncio.get_running_loop().create_task(writer.run())
         told: list[int] = []
-        writer.set(ref, {"phase": "Running"}, revision="1", conflicted=lambda: told.append(1))
+        writer.queue_status(
+            ref, {"phase": "Running"}, revision="1", conflicted=lambda: told.append(1)
+        )
         await asyncio.sleep(1)
         assert told == [1]
         task.cancel()

@@ -37,7 +37,7 @@ configs:
 def test_a_static_pod_is_the_same_however_it_is_saved(encoding: str) -> None:
     pod = static_pod(f"---\n# mine\n{POD}".replace("\n", "\r\n").encode(encoding), "n1", {})
     assert pod == static_pod(POD.encode(), "n1", {})
-    assert (pod.metadata.key, pod.static, pod.critical) == ("default/web-n1", True, True)
+    assert (pod.metadata.key, pod.is_static, pod.is_critical) == ("default/web-n1", True, True)
 
 
 @pytest.mark.parametrize(
@@ -73,9 +73,9 @@ def test_mirrors_keep_their_order_and_logins_their_server() -> None:
         b"crt",
         b"key",
     ]
-    logins = [(login.username, login.server) for login in registries.logins("nginx")]
+    logins = [(login.username, login.server) for login in registries.credentials_for("nginx")]
     assert logins == [("a", "https://cache.test"), ("c", "https://registry-1.docker.io")]
-    assert registries.logins("quay.test/nginx") == []
+    assert registries.credentials_for("quay.test/nginx") == []
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from wherry.agent.runtime.hollow.images import HollowImages
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import RuntimeHealth
 from wherry.agent.runtime.log_files import rotate
-from wherry.agent.runtime.logs import rotated
+from wherry.agent.runtime.logs import rotated_files
 from wherry.agent.spec.views import ConfigMap
 from wherry.agent.spec.volume_views import TokenProjection
 from wherry.agent.storage.tokens import TokenSource
@@ -50,13 +50,13 @@ def test_a_deleted_node_stays_away_until_its_agent_restarts(nodes, caplog) -> No
         await bench.api.delete(LEASE, NAME, "kube-node-lease")
         await asyncio.sleep(700)
         assert len(bench.api.objects(NODE)) == len(bench.api.objects(LEASE)) == nodes - 1
-        assert "restart its agent" in bench.fleet.problem()
+        assert "restart its agent" in bench.fleet.health_problem()
         assert caplog.text.count("was deleted") == 1
         await bench.kill()
         bench.start()
         await asyncio.sleep(15)
         assert len(bench.api.objects(NODE)) == nodes
-        assert bench.fleet.problem() is None
+        assert bench.fleet.health_problem() is None
 
     play(scenario, nodes=nodes)
 
@@ -203,7 +203,7 @@ def test_rotation_keeps_the_newest_logs_after_the_clock_was_set_back(tmp_path: P
     for stamp in ("2099a", "2099b", "2099c", "2026a", "2026b"):
         path.write_text(stamp)
         rotate(path, stamp, most_files=4)
-    assert [file.read_text() for file in rotated(path)] == ["2099c", "2026a", "2026b"]
+    assert [file.read_text() for file in rotated_files(path)] == ["2099c", "2026a", "2026b"]
 
 
 # -- the checkpoint -----------------------------------------------------------------------

@@ -9,16 +9,16 @@ import pytest
 from support.objects.agent import pod
 from wherry.agent.images.puller import pull_policy
 from wherry.agent.node.admission import admit
-from wherry.agent.node.eviction.garbage import ImagePolicy, images_to_remove
+from wherry.agent.node.eviction.garbage import ImageGcPolicy, images_to_remove
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.pod.configure import (
-    PodSettings,
+    NodePodSettings,
     container_config,
     dns_settings,
     hosts_file,
     sandbox_config,
 )
-from wherry.agent.pod.isolation.security import security
+from wherry.agent.pod.isolation.security import effective_security
 from wherry.agent.pod.lifecycle.plan import StartContainer
 from wherry.agent.probe.results import ProbeCounter
 from wherry.agent.resources.cgroups.values import (
@@ -27,18 +27,18 @@ from wherry.agent.resources.cgroups.values import (
     cpu_shares,
     pod_cgroup,
 )
-from wherry.agent.resources.machine import Filesystem, Supply, parse_resolv_conf
+from wherry.agent.resources.machine import Filesystem, ResourceSupply, parse_resolv_conf
 from wherry.agent.runtime.config import CgroupDriver, DnsSettings
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import (
     ContainerConfigError,
     NodeFacts,
-    References,
+    ReferencedObjects,
     environment,
     expand,
     expand_all,
     field_value,
-    names_in,
+    referenced_variables,
     resource_value,
     service_variables,
 )
@@ -46,7 +46,7 @@ from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import ConfigMap, Container, Secret
 from wherry.agent.storage.projection import (
     MountError,
-    Sources,
+    ProjectionSources,
     VolumeFile,
     check_size,
     render_volume,
@@ -57,8 +57,8 @@ from wherry.api.objects import Node, Service
 
 CGROUPFS = CgroupDriver.CGROUPFS
 NODE = NodeFacts("n", "192.0.2.1", 4000, 8 << 30)
-NONE = References({}, {})
-SETTINGS = PodSettings("/logs", host_dns=DnsSettings(("192.0.2.53",), ("example.org",)))
+NONE = ReferencedObjects({}, {})
+SETTINGS = NodePodSettings("/logs", host_dns=DnsSettings(("192.0.2.53",), ("example.org",)))
 
 
 def of_spec(**container: Any) -> tuple[Any, Container]:
@@ -96,7 +96,7 @@ def test_expansion(text: str, result: str) -> None:
 )
 def test_what_is_missing_is_named(source: dict[str, Any], message: str) -> None:
     made, container = of_spec(env=[{"name": "X", "valueFrom": source}])
-    references = References({"m": ConfigMap()}, {"s": Secret()})
+    references = ReferencedObjects({"m": ConfigMap()}, {"s": Secret()})
     with pytest.raises(ContainerConfigError) as caught:
         environment(made, container, references, NODE, ())
     assert str(caught.value) == message
@@ -104,7 +104,7 @@ def test_what_is_missing_is_named(source: dict[str, Any], message: str) -> None:
 
 @pytest.mark.parametrize("encoded", ["gP8=", "YQBi"])
 def test_a_secret_that_is_not_text_never_becomes_a_variable(encoded: str) -> None:
-    references = References({}, {"s": Secret(data={"K": encoded, "TEXT": "w6Q="})})
+    references = ReferencedObjects({}, {"s": Secret(data={"K": encoded, "TEXT": "w6Q="})})
     whole = [{"secretRef": {"name": "s"}}]
     key = {"name": "K", "valueFrom": {"secretKeyRef": {"name": "s", "key": "K"}}}
     for fields in ({"env": [key]}, {"envFrom": whole}):
@@ -123,7 +123,7 @@ def test_env_from_and_order() -> None:
         ],
         env=[{"name": "B", "value": "$(A)$(S_P)"}],
     )
-    references = References(
+    references = ReferencedObjects(
         {"m": ConfigMap(data={"A": "a", "B": "b", "1-a": "x"})},
         {"s": Secret(data={"P": base64.b64encode(b"p").decode()})},
     )
@@ -193,7 +193,7 @@ def test_a_token_belongs_to_the_only_user(
     source = {"projected": {"defaultMode": 0o400, "sources": [{"serviceAccountToken": {}}]}}
     init = {"name": "i", "securityContext": of_init, "volumeMounts": [{}]}
     made = pod({"securityContext": of_pod, "initContainers": [init], "volumes": [source]})
-    sources = Sources(NONE, NODE, tokens={wanted_tokens(made)[0]: "t"})
+    sources = ProjectionSources(NONE, NODE, tokens={wanted_tokens(made)[0]: "t"})
     files = render_volume(made.spec.volumes[0], made, sources)
     assert files == [VolumeFile("token", b"t", mode, owner)]
 
@@ -280,8 +280,8 @@ def volume(**source: Any) -> tuple[Any, Any]:
     return made, made.spec.volumes[0]
 
 
-SOURCES = Sources(
-    References(
+SOURCES = ProjectionSources(
+    ReferencedObjects(
         {"m": ConfigMap(data={"a": "1"}, binary_data={"b": base64.b64encode(b"\0").decode()})},
         {"s": Secret(data={"k": base64.b64encode(b"K").decode()})},
     ),
@@ -487,12 +487,12 @@ def test_security() -> None:
             "containers": [{"name": "c", "image": "i", "securityContext": own}],
         }
     )
-    got = security(made, made.spec.containers[0], IMAGE, "RuntimeDefault")
+    got = effective_security(made, made.spec.containers[0], IMAGE, "RuntimeDefault")
     assert (got.run_as_user, got.run_as_group, got.supplemental_groups) == (9, 6, (8, 7))
     assert (got.no_new_privs, got.seccomp) == (True, "Unconfined")
     assert (got.add_capabilities, got.drop_capabilities) == (("NET_ADMIN",), ("ALL",))
     made, container = of_spec(securityContext={"privileged": True})
-    got = security(made, container, IMAGE, "RuntimeDefault")
+    got = effective_security(made, container, IMAGE, "RuntimeDefault")
     assert (got.privileged, got.seccomp) == (True, "Unconfined")
 
 
@@ -509,10 +509,12 @@ def test_security() -> None:
 def test_run_as_non_root(context: dict[str, Any], image: Image, message: str) -> None:
     made, container = of_spec(securityContext={"runAsNonRoot": True, **context})
     if not message:
-        assert security(made, container, image, "RuntimeDefault").seccomp == "RuntimeDefault"
+        assert (
+            effective_security(made, container, image, "RuntimeDefault").seccomp == "RuntimeDefault"
+        )
         return
     with pytest.raises(ContainerConfigError) as caught:
-        security(made, container, image, "RuntimeDefault")
+        effective_security(made, container, image, "RuntimeDefault")
     assert message in str(caught.value)
 
 
@@ -549,7 +551,7 @@ def test_probe_thresholds(answers: str, verdicts: list[bool | None]) -> None:
     counter = ProbeCounter(success_threshold=2, failure_threshold=3)
     got = []
     for answer in answers:
-        counter, verdict = counter.step(answer == "+")
+        counter, verdict = counter.record_result(answer == "+")
         got.append(verdict)
     assert got == verdicts
 
@@ -579,9 +581,9 @@ def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
     ]
     used_at = {"old": 1.0, "mid": 2.0, "new": 3.0, "young": 80.0}
     used = round(share * 1000)
-    disk = Filesystem(Supply(1000, 1000 - used), Supply(0, 0), used)
+    disk = Filesystem(ResourceSupply(1000, 1000 - used), ResourceSupply(0, 0), used)
     chosen = images_to_remove(
-        images, {"used@sha256:1"}, used_at, now=199.0, disk=disk, policy=ImagePolicy()
+        images, {"used@sha256:1"}, used_at, now=199.0, disk=disk, policy=ImageGcPolicy()
     )
     assert [i.id for i in chosen] == gone
 
@@ -589,9 +591,9 @@ def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
 @pytest.mark.parametrize("loaded", [False, True])
 def test_an_image_from_an_archive_is_spared(loaded: bool) -> None:
     images = [Image("loaded", ("shop:1",)), Image("replaced")]
-    disk = Filesystem(Supply(1000, 100), Supply(0, 0), 900)
+    disk = Filesystem(ResourceSupply(1000, 100), ResourceSupply(0, 0), 900)
     chosen = images_to_remove(
-        images, (), {}, now=999, disk=disk, policy=ImagePolicy(), loaded=loaded
+        images, (), {}, now=999, disk=disk, policy=ImageGcPolicy(), loaded=loaded
     )
     assert chosen == (images if loaded else images[1:])
 
@@ -622,7 +624,7 @@ def test_resolv_conf() -> None:
     ],
 )
 def test_a_small_pod_cannot_make_a_huge_environment(fields: dict[str, Any]) -> None:
-    references = References({"m": ConfigMap(data={"BIG": "x" * 500_000})}, {})
+    references = ReferencedObjects({"m": ConfigMap(data={"BIG": "x" * 500_000})}, {})
     with pytest.raises(ContainerConfigError, match="more than 6 MiB"):
         environment(*of_spec(**fields), references, NODE, ())
 
@@ -631,7 +633,7 @@ def test_nor_huge_arguments_and_open_parentheses_cost_little() -> None:
     with pytest.raises(ContainerConfigError, match="more than 6 MiB"):
         expand_all(["$(BIG)"] * 20, {"BIG": "x" * 500_000})
     text = "$(A)" + "$(" * 500_000 + "$$"
-    assert (expand(text, {"A": "1"}), names_in(text)) == ("1" + text[4:-1], {"A"})
+    assert (expand(text, {"A": "1"}), referenced_variables(text)) == ("1" + text[4:-1], {"A"})
 
 
 @pytest.mark.parametrize(
@@ -644,7 +646,9 @@ def test_nor_huge_arguments_and_open_parentheses_cost_little() -> None:
 )
 def test_a_large_key_cannot_be_mounted_thousands_of_times(source: Any) -> None:
     large = {"a": "A" * (1 << 20)}
-    sources = Sources(References({"m": ConfigMap(data=large)}, {"s": Secret(data=large)}), NODE)
+    sources = ProjectionSources(
+        ReferencedObjects({"m": ConfigMap(data=large)}, {"s": Secret(data=large)}), NODE
+    )
 
     def check(count: int) -> None:
         mounting = {"name": "c", "volumeMounts": [{"name": "v"}]}

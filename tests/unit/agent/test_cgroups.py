@@ -11,7 +11,7 @@ import pytest
 from support import virtual_loop
 from support.agent.node_storage import FakeMounter, node_storage
 from support.objects.agent import pod
-from wherry.agent.node.orphans import Orphans
+from wherry.agent.node.orphans import OrphanCleaner
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
@@ -19,13 +19,13 @@ from wherry.agent.resources.cgroups.systemd import SystemdError
 from wherry.agent.resources.cgroups.values import (
     NodeLimits,
     PodCgroup,
-    class_cgroups,
+    candidate_cgroup_paths,
     driver_path,
     pod_cgroup,
-    pod_cgroups,
+    qos_class_cgroups,
 )
 from wherry.agent.runtime.config import CgroupDriver
-from wherry.agent.runtime.cri.values import Configuration, cgroup_driver, configuration, features
+from wherry.agent.runtime.cri.values import ContainerdConfig, cgroup_driver, configuration, features
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import RuntimeVersion
 from wherry.agent.runtime.log_files import LogFiles
@@ -84,7 +84,7 @@ def test_systemd_finds_the_parents_of_a_slice_in_its_name(path: str, slices: str
 def test_a_pod_is_found_under_the_names_of_both_drivers() -> None:
     made = pod(metadata={"uid": "a-b"})
     for driver in CgroupDriver:
-        assert pod_cgroup(made, "", driver).path in pod_cgroups("a-b", "")
+        assert pod_cgroup(made, "", driver).path in candidate_cgroup_paths("a-b", "")
 
 
 def test_a_class_weighs_what_its_pods_ask_for() -> None:
@@ -94,13 +94,13 @@ def test_a_class_weighs_what_its_pods_ask_for() -> None:
         return pod({"containers": [container]}, status=status)
 
     pods = [asking("1500m"), asking("500m"), asking("4", phase="Succeeded"), pod()]
-    made = class_cgroups(pods, NodeLimits(4000), "", CGROUPFS)
+    made = qos_class_cgroups(pods, NodeLimits(4000), "", CGROUPFS)
     assert [(c.path, c.cpu_shares) for c in made] == [
         ("/kubepods", 4096),
         ("/kubepods/burstable", 2048),
         ("/kubepods/besteffort", 2),
     ]
-    idle = class_cgroups([], NodeLimits(4000), "", SYSTEMD)
+    idle = qos_class_cgroups([], NodeLimits(4000), "", SYSTEMD)
     assert (idle[1].path, idle[1].cpu_shares) == (
         "/kubepods.slice/kubepods-burstable.slice",
         2,
@@ -132,12 +132,12 @@ def test_the_driver_is_read_from_containerd_1s_configuration(
     runtimes = {"runc": {"options": options}, "other": {"options": {"SystemdCgroup": True}}}
     containerd = {"defaultRuntimeName": "runc", "runtimes": runtimes}
     config = {"containerd": containerd, "sandboxImage": "pause:3.9", "cni": {}}
-    assert configuration(json.dumps(config)) == Configuration(driver, "pause:3.9")
+    assert configuration(json.dumps(config)) == ContainerdConfig(driver, "pause:3.9")
 
 
 @pytest.mark.parametrize("text", ["", "{}", "not json", '{"containerd": 1}'])
 def test_a_runtime_that_shows_no_configuration_has_plain_cgroups(text: str) -> None:
-    assert configuration(text) == Configuration(CGROUPFS, "")
+    assert configuration(text) == ContainerdConfig(CGROUPFS, "")
 
 
 def test_systemd_is_given_a_pods_limits(unified: Path) -> None:
@@ -177,7 +177,7 @@ def test_a_slice_is_stopped_and_only_where_it_is(unified: Path) -> None:
     systemd = FakeSystemd(unified)
     cgroups = LinuxCgroups(unified, systemd)
     cgroups.ensure(LIMITED)
-    for path in pod_cgroups("u-1", ""):
+    for path in candidate_cgroup_paths("u-1", ""):
         cgroups.remove(path)
     assert systemd.methods() == ["StartTransientUnit", "StopUnit"]
     assert not (unified / PATH.lstrip("/")).exists()
@@ -286,7 +286,7 @@ def test_a_pod_keeps_its_directory_while_it_is_known_even_without_containers(
     async def main() -> None:
         runtime = HollowRuntime(virtual_loop.VirtualClock())
         kernel = LinuxCgroups(unified, FakeSystemd(unified))
-        await Orphans(
+        await OrphanCleaner(
             runtime,
             node_storage(root).volumes,
             LogFiles(root / "logs"),

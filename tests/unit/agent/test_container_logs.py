@@ -17,10 +17,10 @@ from wherry.agent.runtime.log_files import MAX_LOG_BYTES, LogFiles, LogRotator, 
 from wherry.agent.runtime.logs import (
     CHUNK,
     LogOptions,
+    filter_log,
     parse_record,
     read_log,
-    rotated,
-    select,
+    rotated_files,
     tail_of_log,
     tail_offset,
 )
@@ -88,7 +88,7 @@ def test_a_time_stands_only_where_a_line_begins(tmp_path: Path) -> None:
 )
 def test_a_log_in_memory(options: LogOptions, text: str, full: bool) -> None:
     lines = [line(1, "one").encode(), line(2, "two").encode()]
-    assert select(lines, options) == (text.encode(), full)
+    assert filter_log(lines, options) == (text.encode(), full)
 
 
 @given(st.lists(st.text("ab\u00e9 ", max_size=30), max_size=40), st.integers(0, 45))
@@ -156,7 +156,7 @@ def test_five_files_are_kept(tmp_path: Path) -> None:
     for number in range(8):
         path.write_text(line(number, "x"))
         rotate(path, f"2026010{number}")
-    assert [p.name[-1] for p in rotated(path)] == ["4", "5", "6", "7"]
+    assert [p.name[-1] for p in rotated_files(path)] == ["4", "5", "6", "7"]
     assert not path.exists()
 
 
@@ -195,7 +195,7 @@ def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None
         with pytest.raises(UnavailableError):
             await rotator.rotate_all()
         assert path.exists()
-        assert rotated(path) == []
+        assert rotated_files(path) == []
         rotate(path, "20260101T000000Z")  # an agent that died before it could have it reopened
         runtime.broken = False
         await rotator.rotate_all()
@@ -236,8 +236,8 @@ def test_logs_of_an_older_agent_are_linked_and_removed(tmp_path: Path) -> None:
     old.parent.mkdir(parents=True)
     old.write_text("before")
     files = LogFiles(tmp_path / "log/pods")
-    files.adopt(tmp_path / "agent/logs")
-    files.link(has(exited(), exited(attempt=1)))
+    files.link_former_directories(tmp_path / "agent/logs")
+    files.create_symlinks(has(exited(), exited(attempt=1)))
     files.remove(REF, "c", 1)
     [link] = (tmp_path / "log/containers").iterdir()
     assert (link.name, link.read_text()) == ("p_ns_c-c0.log", "before")

@@ -7,8 +7,8 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import user_named
 from support.objects.claims import DRIVER, devices
-from wherry.agent.plugins.watcher import Plugin
-from wherry.agent.resources.dra.drivers import WIPE_AFTER_S, Drivers
+from wherry.agent.plugins.watcher import PluginInfo
+from wherry.agent.resources.dra.drivers import WIPE_AFTER_S, DraDrivers
 from wherry.api.kinds import RESOURCE_SLICE
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.plugin import PluginError
@@ -22,10 +22,10 @@ def test_slices_outlast_a_restart_of_their_driver_but_not_its_removal() -> None:
 
         for kind, obj in (devices("n1"), devices("n2"), devices("n1", name="old", driver="old.io")):
             await w.create(kind, **obj)
-        drivers = Drivers(LocalApi(w.registry, user_named("system:node:n1")), "n1")
-        plugin = Plugin(DRIVER, "", ("v1beta1.DRAPlugin",))
+        drivers = DraDrivers(LocalApi(w.registry, user_named("system:node:n1")), "n1")
+        plugin = PluginInfo(DRIVER, "", ("v1beta1.DRAPlugin",))
         with pytest.raises(PluginError, match="none of the services"):
-            await drivers.register(Plugin("old.io", "", ("1.0.0",)))
+            await drivers.register(PluginInfo("old.io", "", ("1.0.0",)))
         async with asyncio.TaskGroup() as group:
             task = group.create_task(drivers.run())
             for _ in range(2):

@@ -13,16 +13,28 @@ from support.agent.hollow_bench import Bench, play
 from support.objects.agent import pod, running
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.eviction.evictor import Evictor
-from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
-from wherry.agent.node.eviction.thresholds import Pressure
-from wherry.agent.node.eviction.victims import EVICTED, has_storage_limit, over_limit, rank, refusal
+from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
+from wherry.agent.node.eviction.thresholds import PressureState
+from wherry.agent.node.eviction.victims import (
+    EVICTED,
+    has_storage_limit,
+    pressure_rejection,
+    rank_for_eviction,
+    storage_limit_message,
+)
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.resources.machine import Filesystem, Supply
+from wherry.agent.resources.machine import Filesystem, ResourceSupply
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
-from wherry.agent.stats.inspector import Inspector
-from wherry.agent.stats.model import CgroupStats, Files, PodStats, RunningContainer, Space
+from wherry.agent.stats.inspector import StatsInspector
+from wherry.agent.stats.model import (
+    CgroupStats,
+    DiskUsage,
+    PodDiskUsage,
+    PodStats,
+    RunningContainer,
+)
 from wherry.api.kinds import POD
 from wherry.client.fake import FakeApi
 
@@ -45,25 +57,28 @@ CRITICAL = 2_000_000_000
 )
 def test_a_bad_flag_is_named(flag: str, text: Any, message: str) -> None:
     with pytest.raises(click.BadParameter, match=message):
-        ResourceFlags(**{flag: text}).settings()
+        ResourceFlags(**{flag: text}).parse_settings()
 
 
 @pytest.mark.parametrize(
     ("signal", "supply", "conditions"),
     [
-        ("nodefs.available", Supply(1 << 40, 2 << 30), []),
-        ("nodefs.available", Supply(1 << 40, 1000 << 20), ["DiskPressure"]),
-        ("nodefs.available", Supply(500 << 20, 51 << 20), []),
-        ("nodefs.available", Supply(500 << 20, 49 << 20), ["DiskPressure"]),
-        ("nodefs.inodesFree", Supply(1000, 49), ["DiskPressure"]),
-        ("nodefs.inodesFree", Supply(0, 0), []),
-        ("memory.available", Supply(1 << 30, 99 << 20), ["MemoryPressure"]),
-        ("pid.available", Supply(32768, 99), ["PIDPressure"]),
+        ("nodefs.available", ResourceSupply(1 << 40, 2 << 30), []),
+        ("nodefs.available", ResourceSupply(1 << 40, 1000 << 20), ["DiskPressure"]),
+        ("nodefs.available", ResourceSupply(500 << 20, 51 << 20), []),
+        ("nodefs.available", ResourceSupply(500 << 20, 49 << 20), ["DiskPressure"]),
+        ("nodefs.inodesFree", ResourceSupply(1000, 49), ["DiskPressure"]),
+        ("nodefs.inodesFree", ResourceSupply(0, 0), []),
+        ("memory.available", ResourceSupply(1 << 30, 99 << 20), ["MemoryPressure"]),
+        ("pid.available", ResourceSupply(32768, 99), ["PIDPressure"]),
     ],
 )
-def test_default_thresholds(signal: str, supply: Supply, conditions: list[str]) -> None:
-    thresholds = ResourceFlags().settings().eviction.thresholds
-    assert list(Pressure().step(thresholds, {signal: supply}, 0, 300).conditions) == conditions
+def test_default_thresholds(signal: str, supply: ResourceSupply, conditions: list[str]) -> None:
+    thresholds = ResourceFlags().parse_settings().eviction.thresholds
+    assert (
+        list(PressureState().next_state(thresholds, {signal: supply}, 0, 300).conditions)
+        == conditions
+    )
 
 
 def test_a_soft_threshold_over_time() -> None:
@@ -73,7 +88,7 @@ def test_a_soft_threshold_over_time() -> None:
         eviction_soft_grace_period="pid.available=1m",
         eviction_minimum_reclaim="pid.available=50",
     )
-    thresholds, state = flags.settings().eviction.thresholds, Pressure()
+    thresholds, state = flags.parse_settings().eviction.thresholds, PressureState()
     for now, free, due, reported in [
         (0, 100, False, False),
         (10, 99, False, True),
@@ -86,7 +101,9 @@ def test_a_soft_threshold_over_time() -> None:
         (399, 100, False, True),
         (400, 100, False, False),
     ]:
-        state = state.step(thresholds, {"pid.available": Supply(1000, free)}, now, 300)
+        state = state.next_state(
+            thresholds, {"pid.available": ResourceSupply(1000, free)}, now, 300
+        )
         assert (bool(state.due), bool(state.conditions)) == (due, reported), now
 
 
@@ -94,8 +111,8 @@ def using(name: str, used: int, request: int = 0, priority: int = 0, rootfs: int
     resources = {"requests": {"memory": request, "ephemeral-storage": request}}
     spec = {"containers": [{"name": "c", "resources": resources}], "priority": priority}
     cgroup = CgroupStats(working_set_bytes=used, threads=used)
-    inside = [RunningContainer(running(), cgroup, Space(rootfs))]
-    files = Files(logs={"c": Space(used, used)})
+    inside = [RunningContainer(running(), cgroup, DiskUsage(rootfs))]
+    files = PodDiskUsage(logs={"c": DiskUsage(used, used)})
     return PodStats(pod(spec, metadata={"name": name}), cgroup, inside, files=files)
 
 
@@ -117,7 +134,9 @@ def test_who_goes_first(signal: str, order: str) -> None:
         using("far", 50),
         using("critical", 9999, priority=CRITICAL),
     ]
-    assert [s.pod.metadata.name for s in rank(pods, signal, one_disk=False)] == order.split()
+    assert [
+        s.pod.metadata.name for s in rank_for_eviction(pods, signal, one_disk=False)
+    ] == order.split()
 
 
 @pytest.mark.parametrize(
@@ -133,7 +152,10 @@ def test_logs_and_the_writable_layer_count_against_limits(logs: int, message: st
     made = pod({"containers": [{"name": name, "resources": limits} for name in "cd"]})
     stats = using("p", logs, rootfs=1000)
     assert (has_storage_limit(made), has_storage_limit(stats.pod)) == (True, False)
-    assert over_limit(PodStats(made, stats.cgroup, stats.containers, files=stats.files)) == message
+    assert (
+        storage_limit_message(PodStats(made, stats.cgroup, stats.containers, files=stats.files))
+        == message
+    )
 
 
 @pytest.mark.parametrize(
@@ -147,10 +169,10 @@ def test_logs_and_the_writable_layer_count_against_limits(logs: int, message: st
     ],
 )
 def test_new_pods_under_pressure(spec: dict[str, Any], condition: str, refused: bool) -> None:
-    assert (refusal(pod(spec), [condition]) is not None) == refused
+    assert (pressure_rejection(pod(spec), [condition]) is not None) == refused
 
 
-class SmallDisk(Inspector):
+class SmallDisk(StatsInspector):
     """A disk on which each image and container takes an inode."""
 
     inodes = 100
@@ -162,7 +184,9 @@ class SmallDisk(Inspector):
         used = sum(len(p.containers) for p in await self.runtime.list_pods())
         used += len(await self.runtime.list_images())
         return Filesystem(
-            Supply(1 << 30, 1 << 30), Supply(self.inodes, self.inodes - used), 1 << 29
+            ResourceSupply(1 << 30, 1 << 30),
+            ResourceSupply(self.inodes, self.inodes - used),
+            1 << 29,
         )
 
 
@@ -171,8 +195,8 @@ def test_the_containers_of_an_evicted_pod_go_without_disk_pressure() -> None:
         await b.create("p", restartPolicy="Never", annotations={"wherry.io/hollow-exit-code": "0"})
         uid = (await b.create("evicted"))["metadata"]["uid"]
         await b.until(lambda pod: pod.get("status", {}).get("phase") == "Running", "evicted")
-        b.agent.reject(uid, Rejection(EVICTED, "over its limit", grace_s=0))
-        garbage = GarbageCollector(ImagePolicy(), b.agent, SmallDisk(b.runtime), b.clock)
+        b.agent.reject_pod(uid, Rejection(EVICTED, "over its limit", grace_s=0))
+        garbage = GarbageCollector(ImageGcPolicy(), b.agent, SmallDisk(b.runtime), b.clock)
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(garbage.run(), 200)
         assert [p.pod.name for p in await b.runtime.list_pods() if p.containers] == ["p"]
@@ -186,7 +210,7 @@ def test_garbage_goes_before_pods_and_no_more_pods_than_needed() -> None:
         api, events = FakeApi(clock), list[str]()
         fleet = HollowFleet(FleetConfig((NodeIdentity("n", "127.0.0.1"),)), api, clock, Random(1))
         agent, disk = fleet.agents["n"], SmallDisk(fleet.runtimes["n"])
-        settings = ResourceFlags(eviction_hard="imagefs.inodesFree<1").settings()
+        settings = ResourceFlags(eviction_hard="imagefs.inodesFree<1").parse_settings()
         garbage = GarbageCollector(settings.images, agent, disk, clock)
         evictor = Evictor(
             settings.eviction, agent, disk, garbage, lambda *e: events.append(e[2]), clock

@@ -9,8 +9,8 @@ import pytest
 
 from support.objects.agent import pod
 from support.virtual_loop import run
-from wherry.agent.storage.expansion import PERIOD_S, Expansion
-from wherry.agent.storage.interface import Request
+from wherry.agent.storage.expansion import PERIOD_S, VolumeExpander
+from wherry.agent.storage.interface import VolumeRequest
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects.storage import PersistentVolume
 from wherry.client.clock import SystemClock
@@ -39,8 +39,8 @@ def test_every_node_grows_a_shared_volume(mode, annotations, status, grown):
             sizes.setdefault(name, []).append(size_bytes)
             return True
 
-        expansion = Expansion(api, name, SystemClock(), lambda *event: reasons.add(event[2]))
-        expansion.follow(request, grow)
+        expansion = VolumeExpander(api, name, SystemClock(), lambda *event: reasons.add(event[2]))
+        expansion.track_volume(request, grow)
         await expansion.run()
 
     async def main():
@@ -55,7 +55,7 @@ def test_every_node_grows_a_shared_volume(mode, annotations, status, grown):
         await api.create(PERSISTENT_VOLUME_CLAIM, orjson.dumps(claim), "ns")
         user = pod({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]})
         at_start = msgspec.convert(volume, PersistentVolume)
-        request = Request(user, user.spec.volumes[0], Path("pv"), persistent=at_start)
+        request = VolumeRequest(user, user.spec.volumes[0], Path("pv"), persistent=at_start)
         async with asyncio.TaskGroup() as tasks:
             nodes = [tasks.create_task(node(api, name, request)) for name in ("n1", "n2")]
             await asyncio.sleep(1)

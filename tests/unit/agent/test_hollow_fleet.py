@@ -175,7 +175,7 @@ def test_a_deleted_pod_goes_and_leaves_nothing() -> None:
         await bench.api.delete(POD, "p", "default", grace_s=5)
         runtime = bench.runtimes["hollow-0"]
         await eventually(lambda: not bench.api.objects(POD) and not runtime._boxes)
-        assert bench.fleet.agents["hollow-0"].find("default", "p") is None
+        assert bench.fleet.agents["hollow-0"].find_worker("default", "p") is None
 
     play(scenario)
 

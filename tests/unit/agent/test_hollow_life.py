@@ -2,7 +2,13 @@
 
 import pytest
 
-from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, RUN_SECONDS, life_of, seconds
+from wherry.agent.runtime.hollow.life import (
+    EXIT_CODE,
+    OOM,
+    RUN_SECONDS,
+    annotation_seconds,
+    simulated_exit,
+)
 from wherry.agent.runtime.interface import RuntimeRefusedError
 
 LIVES: list[tuple[dict[str, str], tuple[float, int, str] | None]] = [
@@ -19,19 +25,21 @@ LIVES: list[tuple[dict[str, str], tuple[float, int, str] | None]] = [
 def test_what_annotations_say(
     annotations: dict[str, str], life: tuple[float, int, str] | None
 ) -> None:
-    assert life_of(annotations, init=False) == life
-    assert life_of(annotations, init=True) == (life if annotations else (0.0, 0, "Completed"))
+    assert simulated_exit(annotations, init=False) == life
+    assert simulated_exit(annotations, init=True) == (
+        life if annotations else (0.0, 0, "Completed")
+    )
 
 
 @pytest.mark.parametrize("code", ["", "x", "-1", "256", "1.0", "\u0663"])
 def test_codes_that_are_none(code: str) -> None:
     with pytest.raises(RuntimeRefusedError, match=r"hollow-exit-code: .* is not a number from 0"):
-        life_of({EXIT_CODE: code}, init=False)
+        simulated_exit({EXIT_CODE: code}, init=False)
 
 
 @pytest.mark.parametrize("text", ["", "soon", "-1", "inf", "nan"])
 def test_seconds_that_are_none(text: str) -> None:
     with pytest.raises(RuntimeRefusedError, match=f'"{text}" is not a number of seconds'):
-        seconds({RUN_SECONDS: text}, RUN_SECONDS)
+        annotation_seconds({RUN_SECONDS: text}, RUN_SECONDS)
     with pytest.raises(RuntimeRefusedError):
-        life_of({RUN_SECONDS: text}, init=False)
+        simulated_exit({RUN_SECONDS: text}, init=False)

@@ -4,7 +4,7 @@ import pytest
 
 from support.virtual_loop import VirtualClock, run
 from wherry.agent.runtime.config import ContainerConfig, PodRef, SandboxConfig
-from wherry.agent.runtime.hollow.load import LOAD, SharedLoad, load_of
+from wherry.agent.runtime.hollow.load import LOAD, SharedLoad, annotated_cpu_load
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import RuntimeRefusedError
 
@@ -42,7 +42,7 @@ def test_pods_of_two_nodes_share_their_load() -> None:
 
 
 def test_a_load_is_a_quantity() -> None:
-    assert (load_of({}), load_of({LOAD: "250m"})) == (None, 0.25)
+    assert (annotated_cpu_load({}), annotated_cpu_load({LOAD: "250m"})) == (None, 0.25)
     for text in ("much", "-1"):
         with pytest.raises(RuntimeRefusedError, match="is not a number of CPUs"):
-            load_of({LOAD: text})
+            annotated_cpu_load({LOAD: text})

@@ -16,9 +16,9 @@ from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, READY_AFTER, RUN_SE
 from wherry.agent.runtime.hollow.rules import (
     KIT_RULES,
     checks_references,
+    container_settings,
     encode_rules,
     parse_rules,
-    settings_of,
 )
 from wherry.agent.runtime.hollow.rules_file import READ_S, RulesFile
 from wherry.agent.spec.views import Pod
@@ -41,7 +41,7 @@ def web(**metadata: Any) -> Pod:
 
 def settings(rules: list[Json], **metadata: Any) -> dict[str, str]:
     pod = web(**metadata)
-    return settings_of(parse_rules(rules), pod, pod.spec.containers[0])
+    return container_settings(parse_rules(rules), pod, pod.spec.containers[0])
 
 
 @pytest.mark.parametrize(
@@ -121,13 +121,13 @@ def test_a_file_as_windows_saves_it_survives_the_way_to_another_process(tmp_path
 
 
 def test_flags(tmp_path: Path) -> None:
-    assert HollowFlags().rules() == HollowFlags().arguments(has_hollow_nodes=False) == ()
+    assert HollowFlags().rules() == HollowFlags().agent_arguments(has_hollow_nodes=False) == ()
     both = HollowFlags(hollow_complete_jobs=True, hollow_check_references=True)
     assert both.rules() == KIT_RULES
     with pytest.raises(ConfigError, match="is a flag of nodes with --runtime hollow"):
-        both.arguments(has_hollow_nodes=False)
+        both.agent_arguments(has_hollow_nodes=False)
     with pytest.raises(ConfigError, match="cannot read"):
-        HollowFlags(hollow_rules=tmp_path / "none").arguments(has_hollow_nodes=True)
+        HollowFlags(hollow_rules=tmp_path / "none").agent_arguments(has_hollow_nodes=True)
 
 
 def test_the_file_is_read_again_and_a_mistake_keeps_the_earlier_rules(tmp_path: Path) -> None:
@@ -322,7 +322,7 @@ def test_nodes_on_loopback_make_up_addresses_and_are_still_reached(
             raw = await bench.api.get(NODE, name)
             internal = orjson.loads(raw)["status"]["addresses"][0]["address"]
             assert status["podIP"] == status["hostIP"] == internal
-            assert decode_node(raw).address == (ip, 10250)
+            assert decode_node(raw).agent_address == (ip, 10250)
             ips.add(internal)
         await bench.kill()
         assert [each[:7] for each in ips] == (["198.18.", "198.18."] if made_up else [ip[:7]])

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.agent.storage.incoming import INCOMING, Incoming
+from wherry.agent.storage.incoming import INCOMING, IncomingTree
 from wherry.system.file_tree import TreeReader
 
 
@@ -25,7 +25,7 @@ def volume(tmp_path):
 
 
 def merge(volume: Path, files: dict[str, str], meanwhile=lambda: None, **flags: bool) -> None:
-    incoming = Incoming(volume, merge=True, **flags)
+    incoming = IncomingTree(volume, merge=True, **flags)
     try:
         for batch in TreeReader(tree(volume.parents[1] / "folder", files)).batches():
             incoming.write(batch)
@@ -74,7 +74,7 @@ def test_a_link_that_a_pod_makes_during_the_import_is_not_followed(volume, tmp_p
 
 
 def test_a_tree_that_has_ended_early_is_not_accepted(volume):
-    incoming = Incoming(volume)
+    incoming = IncomingTree(volume)
     with pytest.raises(OSError, match="ended early"):
         incoming.sync()
     incoming.discard()

@@ -5,8 +5,8 @@ import pytest
 from support.objects.agent import pod
 from wherry.agent.node.admission import admit
 from wherry.agent.node.objects import NodeIdentity
-from wherry.agent.pod.configure import PodSettings, container_config, sandbox_config
-from wherry.agent.pod.isolation.plugin import isolated
+from wherry.agent.pod.configure import NodePodSettings, container_config, sandbox_config
+from wherry.agent.pod.isolation.plugin import with_isolation
 from wherry.agent.pod.isolation.security import apparmor_profile
 from wherry.agent.pod.isolation.sysctls import parse_allowed, why_forbidden
 from wherry.agent.pod.lifecycle.plan import StartContainer
@@ -16,7 +16,7 @@ from wherry.agent.runtime.interface import Image
 from wherry.api.errors import ConfigError
 from wherry.wire.cri import runtime_pb2 as pb
 
-SETTINGS = PodSettings("/logs", seccomp_root="/agent/seccomp")
+SETTINGS = NodePodSettings("/logs", seccomp_root="/agent/seccomp")
 LOCAL = {"type": "Localhost", "localhostProfile": "own"}
 
 
@@ -30,7 +30,7 @@ def test_every_field_reaches_the_runtime(root_id: int) -> None:
     own = {"seccompProfile": LOCAL, "appArmorProfile": LOCAL, "procMount": "Unmasked"}
     spec = {"securityContext": whole, "containers": [{"name": "c", "securityContext": own}]}
     made = pod(spec, metadata={"annotations": {ROOT_ID_ANNOTATION: "1"}})
-    outer = isolated(sandbox_config(made, 0, SETTINGS, CgroupDriver.CGROUPFS), "", root_id)
+    outer = with_isolation(sandbox_config(made, 0, SETTINGS, CgroupDriver.CGROUPFS), "", root_id)
     start, image, mounts = (
         StartContainer("c", 0, 0),
         Image("i", username="www"),

@@ -16,19 +16,19 @@ from hypothesis import strategies as st
 from support import virtual_loop
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
-from wherry.agent.logs.description import describe, selection
-from wherry.agent.logs.records import MAX_LINE_BYTES, Pattern, Scanner, time_of
-from wherry.agent.logs.retention import Kept, to_remove
-from wherry.agent.logs.search import BLOCK_BYTES, Search
+from wherry.agent.logs.description import build_pod_filter, pod_log_metadata
+from wherry.agent.logs.records import MAX_LINE_BYTES, Pattern, Scanner, record_time_ns
+from wherry.agent.logs.retention import ArchivedFile, files_to_remove
+from wherry.agent.logs.search import BLOCK_BYTES, LogSearch
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
-from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
+from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
-from wherry.agent.resources.machine import Filesystem, Supply
+from wherry.agent.resources.machine import Filesystem, ResourceSupply
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.log_files import LogFiles, rotate
 from wherry.agent.spec.views import Pod, decode_pod
-from wherry.agent.stats.inspector import Inspector
+from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.errors import BadRequestError
 from wherry.api.log_search import ALL_NAMESPACES, SECOND, LogQuery, Selected, format_nano_time
 from wherry.api.times import format_time
@@ -55,7 +55,7 @@ class Node:
         self.time, self.written, self.disk_bytes = START + 100.0, 0, 1 << 40
         policy = ArchivePolicy(most_bytes)
         self.archive = LogArchive(root / "archive", root / "pods", policy, self, self.spare_bytes)
-        self.files = LogFiles(root / "pods", self.archive.keep)
+        self.files = LogFiles(root / "pods", self.archive.archive_file)
 
     def now(self) -> float:
         return self.time
@@ -69,7 +69,7 @@ class Node:
     def append(self, pod: Pod, data: bytes) -> Path:
         path = self.files.path(pod_ref(pod), "main", 0)
         path.parent.mkdir(parents=True, exist_ok=True)
-        self.archive.describe([pod])
+        self.archive.write_pod_metadata([pod])
         with path.open("ab") as file:
             file.write(data)
         return path
@@ -85,17 +85,19 @@ class Node:
         self.time += 1
         self.files.remove_pod(pod.metadata.uid)
 
-    def search(self, created: float = START, **fields) -> Search:
+    def search(self, created: float = START, **fields) -> LogSearch:
         query = LogQuery(**fields)
-        return Search(self.archive, "n", "shop", selection("shop", created, query), query, self)
+        return LogSearch(
+            self.archive, "n", "shop", build_pod_filter("shop", created, query), query, self
+        )
 
     def texts(self, **fields) -> list[str]:
         return one_pass(self.search(**fields))
 
 
-def one_pass(search: Search) -> list[str]:
+def one_pass(search: LogSearch) -> list[str]:
     texts = []
-    while not (batch := search.step()).complete:
+    while not (batch := search.next_batch()).complete:
         texts += [line.text for line in batch.lines]
     return [*texts, *batch.problems]
 
@@ -114,17 +116,17 @@ def test_all_namespaces_and_what_was_selected_without_a_matching_line(node: Node
     node.write(other, "two")
     node.delete(other)
     query = LogQuery()
-    search = Search(
-        node.archive, "n", ALL_NAMESPACES, selection(ALL_NAMESPACES, 0, query), query, node
+    search = LogSearch(
+        node.archive, "n", ALL_NAMESPACES, build_pod_filter(ALL_NAMESPACES, 0, query), query, node
     )
-    assert [(x.namespace, x.text) for x in search.step().lines] == [
+    assert [(x.namespace, x.text) for x in search.next_batch().lines] == [
         ("shop", "one"),
         ("other", "two"),
     ]
-    assert node.search(pattern="none", container="x").step().selected == Selected(
+    assert node.search(pattern="none", container="x").next_batch().selected == Selected(
         1, frozenset({"main"})
     )
-    assert node.search(owner="Pod/c").step().selected == Selected()
+    assert node.search(owner="Pod/c").next_batch().selected == Selected()
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("wwwrdks"), st.sampled_from([A, B])), max_size=25))
@@ -142,7 +144,7 @@ def test_each_line_once_through_rotation_deletion_and_a_killed_agent(tmp_path_fa
             node.delete(pod)
         elif step == "k" and path.exists():  # archived, and killed before the deletion
             node.rotate(path)
-            node.archive.keep(max(path.parent.iterdir()))
+            node.archive.archive_file(max(path.parent.iterdir()))
         elif step == "s":
             followed += one_pass(follower)
     assert followed + one_pass(follower) == written == node.texts()
@@ -154,7 +156,7 @@ def test_files_may_move_between_the_steps_of_a_search(node: Node, deleted: bool)
     node.write(A, *early)
     path = node.write(B, "late")
     search = node.search()
-    first = [line.text for line in search.step().lines]
+    first = [line.text for line in search.next_batch().lines]
     assert 0 < len(first) < len(early)
     node.rotate(path)
     node.write(B, "after the listing")
@@ -204,7 +206,7 @@ def test_selection(node: Node, query: dict, texts: str):
 def test_owners(kind: str, name: str, above: list[str]):
     owners = [{"kind": kind, "name": name}]
     pod = make_pod("p", labels={"pod-template-hash": "5d8f"}, ownerReferences=owners)
-    assert describe(pod, 0).owners == (f"{kind}/{name}", *above)
+    assert pod_log_metadata(pod, 0).owners == (f"{kind}/{name}", *above)
 
 
 def test_a_follower_waits_for_the_end_of_a_record_and_of_a_line(node: Node):
@@ -256,7 +258,7 @@ def test_invalid_patterns(pattern: str):
     ],
 )
 def test_times(stamp: bytes, nanoseconds: int):
-    assert time_of(stamp) == nanoseconds
+    assert record_time_ns(stamp) == nanoseconds
 
 
 def test_damaged_files_are_named_and_the_others_are_read(node: Node):
@@ -325,8 +327,8 @@ async def run_evictor(archive: LogArchive) -> None:
     clock = virtual_loop.VirtualClock()
     config = FleetConfig((NodeIdentity("n", "127.0.0.1"),))
     agent = HollowFleet(config, FakeApi(clock), clock, Random(1)).agents["n"]
-    garbage = GarbageCollector(ImagePolicy(), agent, Inspector(), clock)
-    evictor = Evictor(EvictionPolicy(), agent, Inspector(), garbage, print, clock, archive)
+    garbage = GarbageCollector(ImageGcPolicy(), agent, StatsInspector(), clock)
+    evictor = Evictor(EvictionPolicy(), agent, StatsInspector(), garbage, print, clock, archive)
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(evictor.run(), 1)
 
@@ -335,7 +337,7 @@ def test_a_short_disk_gets_its_space_back(node: Node):
     for number in range(10):
         node.write(pod := make_pod(f"p{number}"), str(number))
         node.delete(pod)
-    assert not node.archive.is_in_the_way()
+    assert not node.archive.should_free_space()
     node.disk_bytes = 4 * 12288
     virtual_loop.run(run_evictor(node.archive))
     assert node.texts() == ["7", "8", "9"]
@@ -343,16 +345,18 @@ def test_a_short_disk_gets_its_space_back(node: Node):
     node.write(A, "no room")
     node.delete(A)
     assert node.texts() == []
-    assert not node.archive.is_in_the_way()
+    assert not node.archive.should_free_space()
 
 
 def test_the_archive_yields_before_any_threshold_of_a_disk():
     flags = {"eviction_soft": "nodefs.available<200", "eviction_hard": "nodefs.inodesFree<50"}
-    policy = ResourceFlags(**flags, eviction_soft_grace_period="nodefs.available=1m").settings()
-    disk = Filesystem(Supply(1000, 300), Supply(1000, 60))
+    policy = ResourceFlags(
+        **flags, eviction_soft_grace_period="nodefs.available=1m"
+    ).parse_settings()
+    disk = Filesystem(ResourceSupply(1000, 300), ResourceSupply(1000, 60))
     assert policy.eviction.spare_bytes(disk) == 90
-    assert policy.eviction.spare_bytes(replace(disk, inodes=Supply(1000, 59))) == -1000
-    assert policy.eviction.spare_bytes(replace(disk, inodes=Supply(0, 0))) == 90  # btrfs
+    assert policy.eviction.spare_bytes(replace(disk, inodes=ResourceSupply(1000, 59))) == -1000
+    assert policy.eviction.spare_bytes(replace(disk, inodes=ResourceSupply(0, 0))) == 90  # btrfs
 
 
 @pytest.mark.parametrize(
@@ -369,5 +373,5 @@ def test_the_archive_yields_before_any_threshold_of_a_disk():
 )
 def test_retention(files: str, bounds: dict, removed: list[int]):
     pairs = (each.split(":") for each in files.split())
-    kept = [Kept(n, 0, pod, "file", int(size)) for n, (pod, size) in enumerate(pairs)]
-    assert [file.archived for file in to_remove(kept, **{"oldest": 0, **bounds})] == removed
+    kept = [ArchivedFile(n, 0, pod, "file", int(size)) for n, (pod, size) in enumerate(pairs)]
+    assert [file.archived for file in files_to_remove(kept, **{"oldest": 0, **bounds})] == removed

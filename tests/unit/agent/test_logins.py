@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from wherry.agent.images.logins import logins
+from wherry.agent.images.logins import credentials_from_secret
 
 
 def secret(**auths: dict[str, str]) -> dict[str, str]:
@@ -37,14 +37,14 @@ def secret(**auths: dict[str, str]) -> dict[str, str]:
     ],
 )
 def test_a_login_is_for_its_own_registry(server: str, image: str, *, shown: bool) -> None:
-    found = logins(secret(**{server: {"username": "u", "password": "p"}}), image)
+    found = credentials_from_secret(secret(**{server: {"username": "u", "password": "p"}}), image)
     assert [login.username for login in found] == (["u"] if shown else [])
 
 
 def test_the_most_specific_login_goes_first() -> None:
     auth = base64.b64encode(b"inner:word:2").decode()
     data = secret(**{"example.com": {"username": "outer"}, "example.com/a": {"auth": auth}})
-    found = logins(data, "example.com/a/i")
+    found = credentials_from_secret(data, "example.com/a/i")
     assert [(login.username, login.password) for login in found] == [
         ("inner", "word:2"),
         ("outer", ""),
@@ -53,5 +53,5 @@ def test_the_most_specific_login_goes_first() -> None:
 
 @pytest.mark.parametrize("raw", ["!", base64.b64encode(b"[]").decode(), ""])
 def test_a_secret_that_cannot_be_read_has_no_logins(raw: str) -> None:
-    assert logins({".dockerconfigjson": raw}, "nginx") == []
-    assert logins({}, "nginx") == []
+    assert credentials_from_secret({".dockerconfigjson": raw}, "nginx") == []
+    assert credentials_from_secret({}, "nginx") == []

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.pod.configure import PodSettings, dns_settings
+from wherry.agent.pod.configure import NodePodSettings, dns_settings
 from wherry.agent.runtime.config import DnsSettings
 
 DEFAULT = {"dnsPolicy": "Default"}
@@ -24,7 +24,7 @@ DEFAULT = {"dnsPolicy": "Default"}
 def test_a_pod_gets_a_server_that_it_reaches(
     spec: dict[str, Any], of_node: tuple[str, ...], of_pod: tuple[str, ...]
 ) -> None:
-    settings = PodSettings(
+    settings = NodePodSettings(
         "/logs", cluster_dns=("10.96.0.10",), host_dns=DnsSettings(of_node, ("lan",))
     )
     assert dns_settings(pod(spec), settings) == DnsSettings(of_pod, ("lan",))

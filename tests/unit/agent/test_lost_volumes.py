@@ -9,7 +9,7 @@ import pytest
 
 from support.agent.node_storage import node_storage
 from support.objects.agent import pod
-from wherry.agent.storage.lost import Disks
+from wherry.agent.storage.lost import KnownMountPoints
 from wherry.agent.storage.projection import MountError
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY
@@ -129,15 +129,15 @@ def test_a_disk_that_is_not_mounted_is_no_new_disk(tmp_path: Path) -> None:
 
 def test_disks_are_known_from_earlier_mounts_and_from_fstab(tmp_path: Path) -> None:
     fstab, disk = tmp_path / "fstab", tmp_path / "my disk"
-    disks = Disks(tmp_path / "known", fstab)
+    disks = KnownMountPoints(tmp_path / "known", fstab)
     disks.remember(Path("/proc/sys/volume"))
     assert "/proc" in (tmp_path / "known").read_text()
     (tmp_path / "link").symlink_to(disk / "storage")
     line = f"UUID=1 {tmp_path}/my\\040disk/ ext4 nofail 0 2\r\nproc /proc proc defaults\n"
     for text, absent in ((f"#{line}", None), (line, disk)):
         fstab.write_text(text)
-        assert disks.absent(tmp_path / "link/pv") == absent
-    assert disks.absent(Path("/proc/volume")) is None
+        assert disks.find_unmounted_disk(tmp_path / "link/pv") == absent
+    assert disks.find_unmounted_disk(Path("/proc/volume")) is None
 
 
 def test_a_claim_with_only_dumps_is_guarded_and_reported(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from wherry.agent.server.node_logs import node_logs
 from wherry.api.errors import NotFoundError
-from wherry.http import Stream
+from wherry.http import StreamingResponse
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def read(tmp_path):
 
     async def body(path):
         reply = await node_logs(root, path.split("/"))
-        if isinstance(reply, Stream):
+        if isinstance(reply, StreamingResponse):
             return b"".join([piece async for piece in reply.chunks])
         return bytes(reply.body)
 

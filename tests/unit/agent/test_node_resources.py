@@ -8,15 +8,15 @@ import pytest
 
 from support.objects.agent import pod
 from wherry.agent.node.resource_flags import ResourceFlags
-from wherry.agent.resources.allocatable import quantities
+from wherry.agent.resources.allocatable import format_quantities
 from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
 from wherry.agent.resources.cgroups.values import (
     NodeLimits,
     PodCgroup,
-    class_cgroups,
     container_resources,
     oom_score_adj,
     pod_cgroup,
+    qos_class_cgroups,
 )
 from wherry.agent.resources.machine import HollowMachine, hugepages
 from wherry.agent.runtime.config import CgroupDriver
@@ -33,17 +33,19 @@ def test_reservations_thresholds_and_huge_pages_are_not_allocatable(tmp_path: Pa
     (tmp_path / "hugepages-2048kB/nr_hugepages").write_text("512\n")
     machine = HollowMachine(4, 8 << 30)
     flags = ResourceFlags(system_reserved="cpu=0.5, memory=1Gi", kube_reserved="cpu=1,pid=304")
-    offer = flags.settings().offer(replace(machine.info(), hugepages=hugepages(tmp_path)))
-    assert quantities(offer.allocatable) == {
+    offer = flags.parse_settings().capacity_and_allocatable(
+        replace(machine.info(), hugepages=hugepages(tmp_path))
+    )
+    assert format_quantities(offer.allocatable) == {
         "cpu": "2500m",
         "memory": f"{(6 * 1024 - 100) << 10}Ki",
         "ephemeral-storage": f"{1023 << 20}Ki",
         "hugepages-2Mi": "1Gi",
     }
-    top = class_cgroups([], flags.settings().limits(machine), "", CGROUPFS)[0]
+    top = qos_class_cgroups([], flags.parse_settings().kubepods_limits(machine), "", CGROUPFS)[0]
     assert top == PodCgroup("/kubepods", 2560, 0, 7 << 30, 4_194_000)
     with pytest.raises(ConfigError, match="leave no memory"):
-        ResourceFlags(kube_reserved="memory=8Gi").settings().limits(machine)
+        ResourceFlags(kube_reserved="memory=8Gi").parse_settings().kubepods_limits(machine)
 
 
 def test_containers_share_the_pods_resources_and_the_overhead_is_added() -> None:
@@ -107,8 +109,8 @@ def test_swap_and_disk_io_of_a_cgroup(tmp_path: Path, files: dict[str, str]) -> 
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
     kernel = KernelCounters(tmp_path)
-    assert kernel.disk_use("/") == (7, [("0:0", 2, 4096, 1, 512)])
-    assert kernel.disk_use("/gone") == (0, [])
+    assert kernel.swap_and_disk_io("/") == (7, [("0:0", 2, 4096, 1, 512)])
+    assert kernel.swap_and_disk_io("/gone") == (0, [])
 
 
 def test_counters_of_cgroup_v2(tmp_path: Path) -> None:
@@ -125,5 +127,5 @@ def test_counters_of_cgroup_v2(tmp_path: Path) -> None:
         (tmp_path / name).write_text(text)
     kernel = KernelCounters(tmp_path)
     cpu, memory = (7000, 5, 2, 3000), (100, 70, 60, 40, 9, 8, 1)
-    assert kernel.cgroup("/") == CgroupStats("/", *cpu, *memory, threads=4, quota_us=50_000)
-    assert kernel.cgroup("/gone") == CgroupStats("/gone")
+    assert kernel.cgroup_stats("/") == CgroupStats("/", *cpu, *memory, threads=4, quota_us=50_000)
+    assert kernel.cgroup_stats("/gone") == CgroupStats("/gone")

@@ -13,7 +13,7 @@ from support.waiting import eventually
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.probe.runner import LinuxProbeRunner
-from wherry.agent.runtime.cri.calls import exit_shown
+from wherry.agent.runtime.cri.calls import wait_for_exit
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import ExecResult
 from wherry.api.errors import UnavailableError
@@ -31,7 +31,7 @@ class Stubborn(HollowRuntime):
         self.told: list[tuple[float, str, object]] = []
 
     def _note(self, container_id: str, what: object) -> str:
-        name = self._find(container_id)[1].name
+        name = self._find_container(container_id)[1].name
         self.told.append((self._clock.now(), name, what))
         return name
 
@@ -122,7 +122,7 @@ def test_a_forced_deletion_runs_the_hook() -> None:
         await bench.create("p", containers=[one("c", lifecycle=PRE_STOP)])
         await bench.until(ready)
         await bench.api.delete(POD, "p", "default", grace_s=0)
-        await eventually(lambda: bench.agent.find("default", "p") is None, within_s=60)
+        await eventually(lambda: bench.agent.find_worker("default", "p") is None, within_s=60)
         assert bench.runtime.story()[0] == (0, "c", "hook")
 
     play(scenario, runtime=Stubborn)
@@ -258,10 +258,10 @@ def test_a_dead_pause_process_costs_no_address() -> None:
 class Mortal(HollowRuntime):
     dead = False
 
-    def _pod(self, uid: str):
+    def _runtime_pod(self, uid: str):
         if self.dead:
             raise UnavailableError("the container runtime does not answer")
-        return super()._pod(uid)
+        return super()._runtime_pod(uid)
 
 
 def test_the_status_is_true_seconds_after_the_runtime_returns() -> None:
@@ -284,7 +284,7 @@ def test_an_exit_during_the_start_is_passed_on_when_the_cri_shows_it() -> None:
         pb.ContainerStatusResponse(status={"state": state})
         for state in (pb.CONTAINER_CREATED, pb.CONTAINER_RUNNING, pb.CONTAINER_EXITED)
     ]
-    assert asyncio.run(exit_shown(cri, "c"))
+    assert asyncio.run(wait_for_exit(cri, "c"))
     assert cri.ContainerStatus.await_count == 3
 
 
@@ -336,16 +336,16 @@ class Logind:
 
     locked = shutting_down = False
 
-    async def raise_delay(self, wanted_s: float) -> float:
+    async def raise_inhibit_delay(self, wanted_s: float) -> float:
         return 60
 
     @contextlib.asynccontextmanager
-    async def delaying(self):
+    async def inhibit_shutdown(self):
         self.locked = True
         yield
         self.locked = False
 
-    async def wait_until(self, *, shutting_down: bool) -> None:
+    async def wait_for_shutdown_state(self, *, shutting_down: bool) -> None:
         await eventually(lambda: self.shutting_down == shutting_down, within_s=600)
 
 

@@ -7,32 +7,32 @@ import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
 from wherry.agent.pod.lifecycle.plan import (
-    Failure,
+    ActionFailure,
     KillContainer,
-    Plan,
+    PodSnapshot,
     RemoveContainer,
     ResizeContainer,
-    Snapshot,
     StartContainer,
+    SyncPlan,
 )
 from wherry.agent.pod.lifecycle.resize import (
     DEFERRED_S,
     RESOURCES_ANNOTATION,
-    promised,
+    reserved_resources,
     resize_key,
-    written,
+    resources_annotation,
 )
 from wherry.agent.pod.lifecycle.sync import sync_pod
-from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, ContainerStats
-from wherry.agent.spec.resources import NodeSize
+from wherry.agent.spec.resources import CpuAndMemory
 from wherry.agent.spec.views import Container, Pod
-from wherry.agent.stats.usage import Sample, usage
+from wherry.agent.stats.usage import CpuSample, cpu_usage_between
 
 SMALL = {"requests": {"cpu": "100m", "memory": "32Mi"}, "limits": {"memory": "64Mi"}}
 BIG = {"requests": {"cpu": "200m", "memory": "32Mi"}, "limits": {"memory": "64Mi"}}
-SIZE = NodeSize(1000, 1 << 30)
+SIZE = CpuAndMemory(1000, 1 << 30)
 NOW = 200.0
 DEBUGGER = {"name": "d", "image": "busybox"}
 
@@ -43,16 +43,20 @@ def resized(asked: dict[str, Any], **container: Any) -> Pod:
 
 def made_with(resources: dict[str, Any]) -> ContainerRecord:
     before = resized(resources).spec.containers[0]
-    return dataclasses.replace(running(), annotations={RESOURCES_ANNOTATION: written(before)})
+    return dataclasses.replace(
+        running(), annotations={RESOURCES_ANNOTATION: resources_annotation(before)}
+    )
 
 
-def seen(of: Pod, *records: ContainerRecord, **more: Any) -> Snapshot:
-    return Snapshot(of, has(sandbox(), *records), NOW, started=frozenset({"c0"}), size=SIZE, **more)
+def seen(of: Pod, *records: ContainerRecord, **more: Any) -> PodSnapshot:
+    return PodSnapshot(
+        of, has(sandbox(), *records), NOW, started=frozenset({"c0"}), size=SIZE, **more
+    )
 
 
-def status(snapshot: Snapshot) -> dict[str, Any]:
+def status(snapshot: PodSnapshot) -> dict[str, Any]:
     assert snapshot.pod is not None
-    observed = Observed(("192.0.2.1",), "containerd", ready=frozenset({"c0"}))
+    observed = StatusInputs(("192.0.2.1",), "containerd", ready=frozenset({"c0"}))
     return render_status(snapshot.pod, snapshot, observed)
 
 
@@ -89,29 +93,29 @@ def test_what_is_done(
     container: dict[str, Any],
     actions: tuple[Any, ...],
 ) -> None:
-    assert sync_pod(seen(resized(asked, **container), made_with(before))) == Plan(actions)
+    assert sync_pod(seen(resized(asked, **container), made_with(before))) == SyncPlan(actions)
 
 
 def test_an_init_container_is_resized_while_it_runs_and_holds_nothing_afterwards() -> None:
     init = {"name": "c", "image": "i:1", "resources": BIG, "resizePolicy": RESTART}
     of = pod({"initContainers": [init], "containers": [{"name": "app", "image": "i:1"}]})
-    assert sync_pod(seen(of, made_with(SMALL))) == Plan((RESIZE,))
+    assert sync_pod(seen(of, made_with(SMALL))) == SyncPlan((RESIZE,))
     for code, cpu in ((1, 100), (0, 200)):
         over = dataclasses.replace(exited(code=code), annotations=made_with(SMALL).annotations)
-        assert promised(of, has(sandbox(), over), {}).cpu_millicores == cpu
+        assert reserved_resources(of, has(sandbox(), over), {}).cpu_millicores == cpu
 
 
 def test_a_container_of_an_older_agent_is_left_alone() -> None:
-    assert sync_pod(seen(resized(BIG), running())) == Plan()
+    assert sync_pod(seen(resized(BIG), running())) == SyncPlan()
 
 
 def test_what_the_runtime_was_told_counts_before_all_else() -> None:
     of = resized(BIG)
     told = {"c0": of.spec.containers[0].resources}
-    assert sync_pod(seen(of, made_with(SMALL), applied=told)) == Plan()
+    assert sync_pod(seen(of, made_with(SMALL), applied=told)) == SyncPlan()
     said = {"containerStatuses": [{"name": "c", "containerID": "x://c0", "resources": BIG}]}
     again = pod({"containers": [{"name": "c", "image": "i:1", "resources": BIG}]}, status=said)
-    assert sync_pod(seen(again, made_with(SMALL))) == Plan()
+    assert sync_pod(seen(again, made_with(SMALL))) == SyncPlan()
 
 
 def test_the_status_tells_what_a_container_has_and_what_goes_on() -> None:
@@ -122,10 +126,10 @@ def test_the_status_tells_what_a_container_has_and_what_goes_on() -> None:
     assert resizing(during) == [("PodResizeInProgress", "")]
     assert during["containerStatuses"][0]["resources"] == SMALL
     assert during["containerStatuses"][0]["allocatedResources"] == BIG["requests"]
-    failures = {resize_key("c0"): Failure("Error", "no", NOW + 9)}
+    failures = {resize_key("c0"): ActionFailure("Error", "no", NOW + 9)}
     failed = seen(resized(BIG), made_with(SMALL), failures=failures)
     assert resizing(status(failed)) == [("PodResizeInProgress", "Error")]
-    assert sync_pod(failed) == Plan((), NOW + 9)
+    assert sync_pod(failed) == SyncPlan((), NOW + 9)
     huge = status(seen(resized({**BIG, "requests": {"cpu": "2"}}), made_with(SMALL)))
     assert resizing(huge) == [("PodResizePending", "Infeasible")]
     assert huge["containerStatuses"][0]["allocatedResources"] == SMALL["requests"]
@@ -138,45 +142,49 @@ LESS_CPU = {**SMALL, "requests": {"cpu": "50m", "memory": "32Mi"}}
 @pytest.mark.parametrize(
     ("asked", "others", "said"),
     [
-        (MORE_CPU, NodeSize(400), ""),
+        (MORE_CPU, CpuAndMemory(400), ""),
         (
             MORE_CPU,
-            NodeSize(401),
+            CpuAndMemory(401),
             "Node didn't have enough resource: cpu, requested: 600, used: 401, capacity: 1000",
         ),
         # Who asks for less gets it, be the node as full as it may.
-        (LESS_CPU, NodeSize(5000, 1 << 40), ""),
+        (LESS_CPU, CpuAndMemory(5000, 1 << 40), ""),
         (
             {"requests": {"cpu": "100m", "memory": "1000Mi"}, "limits": {"memory": "1000Mi"}},
-            NodeSize(0, 100 << 20),
+            CpuAndMemory(0, 100 << 20),
             "Node didn't have enough resource: memory, requested: 1048576000, used: 104857600, "
             "capacity: 1073741824",
         ),
     ],
 )
-def test_a_resize_waits_for_room(asked: dict[str, Any], others: NodeSize, said: str) -> None:
+def test_a_resize_waits_for_room(asked: dict[str, Any], others: CpuAndMemory, said: str) -> None:
     snapshot = seen(resized(asked), made_with(SMALL), others=others)
     told = [c for c in status(snapshot)["conditions"] if c["type"].startswith("PodResize")]
     if not said:
         assert sync_pod(snapshot).actions == (RESIZE,)
         assert [c["type"] for c in told] == ["PodResizeInProgress"]
         return
-    assert sync_pod(snapshot) == Plan((), NOW + DEFERRED_S)
+    assert sync_pod(snapshot) == SyncPlan((), NOW + DEFERRED_S)
     assert [(c["type"], c["reason"], c["message"]) for c in told] == [
         ("PodResizePending", "Deferred", said)
     ]
     [container] = status(snapshot)["containerStatuses"]
     assert container["allocatedResources"] == SMALL["requests"]
-    room = dataclasses.replace(snapshot, others=NodeSize())
+    room = dataclasses.replace(snapshot, others=CpuAndMemory())
     assert sync_pod(room).actions == (RESIZE,)
 
 
 def test_what_a_pod_was_promised_is_what_it_has_not_what_it_asks_for() -> None:
     of = resized(MORE_CPU)
-    assert promised(of, has(sandbox()), {}) == NodeSize(600, 32 << 20)
-    assert promised(of, has(sandbox(), made_with(SMALL)), {}) == NodeSize(100, 32 << 20)
+    assert reserved_resources(of, has(sandbox()), {}) == CpuAndMemory(600, 32 << 20)
+    assert reserved_resources(of, has(sandbox(), made_with(SMALL)), {}) == CpuAndMemory(
+        100, 32 << 20
+    )
     told = {"c0": of.spec.containers[0].resources}
-    assert promised(of, has(sandbox(), made_with(SMALL)), told) == NodeSize(600, 32 << 20)
+    assert reserved_resources(of, has(sandbox(), made_with(SMALL)), told) == CpuAndMemory(
+        600, 32 << 20
+    )
 
 
 @pytest.mark.parametrize(
@@ -202,7 +210,7 @@ def test_what_a_pod_was_promised_is_what_it_has_not_what_it_asks_for() -> None:
 def test_containers_for_debugging(
     debugger: dict[str, Any], records: list[ContainerRecord], actions: tuple[Any, ...]
 ) -> None:
-    assert sync_pod(seen(pod({"ephemeralContainers": [debugger]}), *records)) == Plan(actions)
+    assert sync_pod(seen(pod({"ephemeralContainers": [debugger]}), *records)) == SyncPlan(actions)
 
 
 def test_a_container_for_debugging_changes_nothing_about_the_pod() -> None:
@@ -222,9 +230,9 @@ def test_rates_are_over_the_time_between_two_samples() -> None:
     def stats(name: str, ns: int) -> ContainerStats:
         return ContainerStats(name, name, PodRef("ns", "p", "u"), 0.0, ns, 0, 0)
 
-    before = Sample(100.0, (stats("a", 1_000_000_000), stats("gone", 5)), 10)
-    after = Sample(104.0, (stats("a", 3_000_000_000), stats("new", 7)), 8_000_000_010)
-    used = usage(before, after)
+    before = CpuSample(100.0, (stats("a", 1_000_000_000), stats("gone", 5)), 10)
+    after = CpuSample(104.0, (stats("a", 3_000_000_000), stats("new", 7)), 8_000_000_010)
+    used = cpu_usage_between(before, after)
     assert used.nanocores == {"a": 500_000_000}
     assert (used.window_s, used.machine_nanocores) == (4.0, 2_000_000_000)
 
@@ -233,7 +241,7 @@ def test_what_stands_on_a_container_is_cpu_and_memory() -> None:
     made: Container = resized(
         {**SMALL, "limits": {"memory": "64Mi", "hugepages-2Mi": "4Mi"}}
     ).spec.containers[0]
-    assert "hugepages" not in written(made)
+    assert "hugepages" not in resources_annotation(made)
 
 
 @pytest.mark.parametrize(

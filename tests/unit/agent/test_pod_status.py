@@ -8,8 +8,8 @@ import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.pod.lifecycle.plan import Failure, Snapshot
-from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.pod.lifecycle.plan import ActionFailure, PodSnapshot
+from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.views import Pod, PodStatus
 
@@ -21,8 +21,10 @@ def status(of: Pod, runtime: RuntimePod, **more: Any) -> dict[str, Any]:
     seen = {k: more.pop(k) for k in ("ready", "settled", "messages") if k in more}
     started = frozenset(more.pop("started", [c.id for c in runtime.containers]))
     seen.setdefault("ready", started)
-    snapshot = Snapshot(of, runtime, more.pop("now", NOW), started=started, **more)
-    observed = Observed(("192.0.2.1",), "containerd", **{**seen, "ready": frozenset(seen["ready"])})
+    snapshot = PodSnapshot(of, runtime, more.pop("now", NOW), started=started, **more)
+    observed = StatusInputs(
+        ("192.0.2.1",), "containerd", **{**seen, "ready": frozenset(seen["ready"])}
+    )
     return render_status(of, snapshot, observed)
 
 
@@ -140,7 +142,7 @@ def test_crash_loop_message() -> None:
 
 
 def test_a_failure_to_start_is_what_the_container_waits_for() -> None:
-    failures = {"c": Failure("ErrImagePull", "rpc error", NOW + 10)}
+    failures = {"c": ActionFailure("ErrImagePull", "rpc error", NOW + 10)}
     rendered = status(pod(), has(sandbox()), failures=failures)
     assert rendered["containerStatuses"][0]["state"] == {
         "waiting": {"reason": "ErrImagePull", "message": "rpc error"}

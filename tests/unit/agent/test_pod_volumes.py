@@ -50,7 +50,7 @@ def test_they_are_made_once_and_then_from_time_to_time() -> None:
     async def main() -> None:
         w = World()
         await w.volumes.prepare(POD, SANDBOX, "10.0.0.1")
-        assert w.volumes.made_for(SANDBOX)
+        assert w.volumes.is_set_up_for(SANDBOX)
         assert await w.refresh() == pytest.approx(REFRESH_S - 1)
         assert w.host.made == 1
         await asyncio.sleep(REFRESH_S)
@@ -66,14 +66,14 @@ def test_what_changes_while_they_are_made_has_them_made_again() -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(w.volumes.prepare(POD, SANDBOX, "10.0.0.1"))
             await asyncio.sleep(0.5)
-            w.volumes.outdate()
+            w.volumes.mark_stale()
         await w.refresh()
         assert w.host.made == 2
         async with asyncio.TaskGroup() as tasks:
-            w.volumes.outdate()
+            w.volumes.mark_stale()
             refreshing = tasks.create_task(w.refresh())
             await asyncio.sleep(0.5)
-            w.volumes.outdate()
+            w.volumes.mark_stale()
         assert refreshing.result() <= 0, "at once"
         await w.refresh()
         assert w.host.made == 4
@@ -86,7 +86,7 @@ def test_what_cannot_be_made_again_is_told_and_tried_later() -> None:
         w = World()
         await w.volumes.prepare(POD, SANDBOX, "10.0.0.1")
         w.host.broken = True
-        w.volumes.outdate()
+        w.volumes.mark_stale()
         assert await w.refresh() == pytest.approx(REFRESH_S - 1)
         assert w.told == ["FailedMount"]
 

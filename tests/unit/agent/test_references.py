@@ -6,7 +6,7 @@ from random import Random
 from support.virtual_loop import VirtualClock, run
 from wherry.agent.pod.checkpoint import NoCheckpoint
 from wherry.agent.pod.references import ReferenceCache
-from wherry.agent.storage.projection import Wanted
+from wherry.agent.storage.projection import ReferencedNames
 from wherry.client.fake import FakeApi
 
 
@@ -24,7 +24,7 @@ def test_pods_that_end_together_release_each_object_once():
             running = tasks.create_task(cache.run())
             await asyncio.sleep(0)
             for pod in "ab":
-                await cache.references(pod, "default", Wanted(frozenset(pod)))
+                await cache.references(pod, "default", ReferencedNames(frozenset(pod)))
             await asyncio.gather(cache.release("a"), cache.release("b"))
             running.cancel()
 

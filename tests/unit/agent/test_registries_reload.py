@@ -28,7 +28,7 @@ def test_edits_of_the_file(tmp_path: Path) -> None:
         )
 
         async def passwords() -> list[str]:
-            return [login.password for login in await registries.logins("a.test/image")]
+            return [login.password for login in await registries.credentials_for("a.test/image")]
 
         file.write_text(LOGIN % "0123456")
         assert await passwords() == ["0123456"]
@@ -63,7 +63,7 @@ def test_a_password_of_digits_in_the_secret(tmp_path: Path) -> None:
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(registries.run())
             await asyncio.sleep(1)
-            logins = await registries.logins("a.test/image")
+            logins = await registries.credentials_for("a.test/image")
             running.cancel()
         assert ([login.password for login in logins], told) == (["246810"], [])
 

@@ -26,7 +26,7 @@ async def deleted_and_restored(bench: Bench) -> str:
     saved = await bench.until(ready)
     await bench.api.delete(POD, "p", "default", grace_s=0)
     await asyncio.sleep(1)
-    assert bench.agent.find("default", "p").deleted
+    assert bench.agent.find_worker("default", "p").deleted_pod
     await bench.api._store(POD, EventType.ADDED, saved)
     return container(saved)["containerID"]
 

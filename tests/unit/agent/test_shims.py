@@ -4,7 +4,7 @@ import contextlib
 import signal
 import subprocess
 
-from wherry.agent.runtime.cri.shims import ForgottenShims
+from wherry.agent.runtime.cri.shims import LeakedShimCleaner
 
 
 def test_only_an_idle_shim_of_a_sandbox_that_is_gone_is_ended(tmp_path):
@@ -27,7 +27,7 @@ def test_only_an_idle_shim_of_a_sandbox_that_is_gone_is_ended(tmp_path):
             shim("gone", address=f"{socket}.other"),
             shim("gone", script="(echo; read x)"),
         ]
-        shims = ForgottenShims(f"unix://{socket}")
+        shims = LeakedShimCleaner(f"unix://{socket}")
         shims.sweep({"known"})
         shims.sweep({"known", "starting"})
     assert forgotten.returncode == -signal.SIGKILL

@@ -5,7 +5,7 @@ import socket
 
 import uvloop
 
-from wherry.agent.server.streaming import _send
+from wherry.agent.server.streaming import _copy_client_to_server
 
 
 class Ended:
@@ -22,6 +22,6 @@ def test_a_client_may_end_after_its_server():
             _, downstream = await asyncio.open_connection(sock=ours)
             downstream.close()
             await downstream.wait_closed()
-            await _send(Ended(), downstream)
+            await _copy_client_to_server(Ended(), downstream)
 
     uvloop.run(main())

@@ -13,22 +13,22 @@ from support.search import sized
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.pod.lifecycle.plan import (
     Action,
-    Failure,
+    ActionFailure,
     KillContainer,
-    Plan,
+    PodSnapshot,
     RemoveContainer,
     RemoveSandbox,
     ResizeContainer,
     RunSandbox,
-    Snapshot,
     StartContainer,
     StopSandbox,
+    SyncPlan,
 )
-from wherry.agent.pod.lifecycle.state import initialized
+from wherry.agent.pod.lifecycle.state import is_initialized
 from wherry.agent.pod.lifecycle.sync import (
     sync_pod,
 )
-from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, IMAGE_ANNOTATION
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
 from wherry.agent.spec.views import Pod
@@ -40,9 +40,11 @@ TWO = [{"name": "a", "image": "i:1"}, {"name": "b", "image": "i:1"}]
 DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 7}
 
 
-def plan(of: Pod | None, runtime: RuntimePod, started: tuple[str, ...] = (), **more: Any) -> Plan:
+def plan(
+    of: Pod | None, runtime: RuntimePod, started: tuple[str, ...] = (), **more: Any
+) -> SyncPlan:
     now = more.pop("now", NOW)
-    return sync_pod(Snapshot(of, runtime, now, started=frozenset(started), **more))
+    return sync_pod(PodSnapshot(of, runtime, now, started=frozenset(started), **more))
 
 
 def stop(name: str) -> str:
@@ -210,7 +212,7 @@ def test_crash_loop_back_off(backoff_s: float, ran_s: float, wait_s: float, next
     dead = has(sandbox(), exited(at=100.0, after_s=ran_s, backoff_s=backoff_s))
     due = 100.0 + ran_s + wait_s
     if wait_s:
-        assert plan(pod(), dead, now=due - 0.5) == Plan((), wake_at=due)
+        assert plan(pod(), dead, now=due - 0.5) == SyncPlan((), wake_at=due)
     assert plan(pod(), dead, now=due).actions == (StartContainer("c", 1, next_s),)
 
 
@@ -270,7 +272,7 @@ def test_a_new_image_does_not_rerun_a_finished_container(policy: str, image_at_e
 
     done = dataclasses.replace(exited("a", code=0), annotations={IMAGE_ANNOTATION: "i:1"})
     runtime, then = has(sandbox(), done, running("b")), using(image_at_exit)
-    status = render_status(then, Snapshot(then, runtime, NOW), Observed(("192.0.2.1",), "x"))
+    status = render_status(then, PodSnapshot(then, runtime, NOW), StatusInputs(("192.0.2.1",), "x"))
     again = policy == "Always" or image_at_exit == "i:2"
     actions = plan(using("i:2", status=status), runtime).actions
     assert actions == ((StartContainer("a", 1, 0.0),) if again else ())
@@ -305,7 +307,7 @@ def test_a_pod_that_is_gone_is_removed(parts: list[Any], actions: list[Any], set
 def test_the_deadline_ends_a_pod() -> None:
     status = {"startTime": "1970-01-01T00:01:40Z"}
     of = pod({"activeDeadlineSeconds": 60}, status=status)
-    assert plan(of, has(sandbox(), running()), now=159.0) == Plan((), wake_at=160.0)
+    assert plan(of, has(sandbox(), running()), now=159.0) == SyncPlan((), wake_at=160.0)
     killed = plan(of, has(sandbox(), running()), now=160.0)
     assert killed.actions == (KillContainer("c0", "c", 30.0, stop("c")),)
 
@@ -315,9 +317,9 @@ def test_a_rejected_pod_starts_nothing() -> None:
 
 
 def test_a_failure_is_waited_out_by_its_container_alone() -> None:
-    failures = {"a": Failure("ErrImagePull", "no", retry_at=250.0)}
+    failures = {"a": ActionFailure("ErrImagePull", "no", retry_at=250.0)}
     made = plan(pod({"containers": TWO}), has(sandbox()), failures=failures)
-    assert made == Plan((StartContainer("b", 0, 0.0),), wake_at=250.0)
+    assert made == SyncPlan((StartContainer("b", 0, 0.0),), wake_at=250.0)
 
 
 def test_an_unhealthy_container_is_killed() -> None:
@@ -353,11 +355,11 @@ class Node:
     def started(self) -> frozenset[str]:
         return frozenset(self.containers)
 
-    def settle(self) -> Plan:
+    def settle(self) -> SyncPlan:
         """Perform plans until there is nothing to do now."""
         for _ in range(60):
             stopped = frozenset(self.stopped)
-            snapshot = Snapshot(
+            snapshot = PodSnapshot(
                 self.pod, self.runtime, self.now, started=self.started, stopped=stopped
             )
             made = sync_pod(snapshot)
@@ -401,7 +403,7 @@ class Node:
         if same and self.spec.restart_policy == "Never" and not action.init:
             raise AssertionError("restarted, though the policy is Never")
         if not action.init:
-            assert initialized(self.pod, self.runtime, self.started)
+            assert is_initialized(self.pod, self.runtime, self.started)
         home = self.runtime.sandbox
         assert home is not None
         assert home.ready

@@ -14,14 +14,18 @@ import pytest
 
 from support.agent.node_storage import FakeMounter, node_storage
 from support.objects.agent import pod, running
-from wherry.agent.runtime.config import ContainerConfig, Mount, Security
+from wherry.agent.runtime.config import ContainerConfig, Mount, SecurityConfig
 from wherry.agent.runtime.interface import HandlerFeatures, Image, RuntimeFeatures
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage import tree
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
 from wherry.agent.storage.projection import MountError, VolumeFile
-from wherry.agent.storage.runtime_mounts import for_runtime, mount_annotations, mount_statuses
+from wherry.agent.storage.runtime_mounts import (
+    mount_annotations,
+    mount_statuses,
+    resolve_runtime_mounts,
+)
 from wherry.agent.storage.volumes import Volumes
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
@@ -232,10 +236,10 @@ def test_a_new_agent_unmounts_and_removes_all(tmp_path: Path, source: Json, expe
     )
     assert list(mounter.mounted.values()) == [expected]
     of = volumes(tmp_path, mounter)
-    assert of.pods() == ["u"]
+    assert of.pod_uids() == ["u"]
     asyncio.run(of.remove("u"))
     asyncio.run(of.remove("u"))
-    assert (mounter.mounted, of.pods()) == ({}, [])
+    assert (mounter.mounted, of.pod_uids()) == ({}, [])
 
 
 @pytest.mark.parametrize(
@@ -277,7 +281,7 @@ def test_no_tree_is_too_deep(tmp_path: Path) -> None:
         above.mkdir()
         top.rename(above / "below")
         above.rename(top)
-    assert tree.measure(top)[1] == 1200
+    assert tree.measure_tree(top)[1] == 1200
     tree.remove_tree(top)
     assert not top.exists()
 
@@ -322,9 +326,9 @@ def test_a_volume_gives_its_group_to_containers(tmp_path: Path) -> None:
     def groups(gid: str) -> tuple[int, ...]:
         storage, made = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid)), using(CLAIMED)
         mounted(storage.volumes, made)
-        edits = asyncio.run(storage.edits(made, made.spec.containers[0]))
+        edits = asyncio.run(storage.container_edits(made, made.spec.containers[0]))
         own = ContainerConfig(
-            name="c", attempt=0, image="i", security=Security(supplemental_groups=(7,))
+            name="c", attempt=0, image="i", security=SecurityConfig(supplemental_groups=(7,))
         )
         return edits.apply(own).security.supplemental_groups
 
@@ -443,7 +447,9 @@ def test_mounts_that_depend_on_the_runtime(tmp_path: Path) -> None:
 
     def given(made: Pod, features: RuntimeFeatures) -> tuple[Mount, ...]:
         mounts = [mounted(volumes(tmp_path), made)]
-        return asyncio.run(for_runtime(made, made.spec.containers[0], mounts, features, "", pull))
+        return asyncio.run(
+            resolve_runtime_mounts(made, made.spec.containers[0], mounts, features, "", pull)
+        )
 
     old = RuntimeFeatures()
     new = RuntimeFeatures(

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.agent.stats.written import is_empty, writable_layer, written
+from wherry.agent.stats.written import is_empty, largest_written_dirs, writable_layer
 from wherry.api.objects.pod_network import Written
 
 
@@ -20,7 +20,7 @@ def test_temporary_files_and_links_do_not_count(tmp_path: Path) -> None:
         (tmp_path / name).write_text("12345")
     (tmp_path / "layer/out").symlink_to(tmp_path / "host")
     (tmp_path / "layer/app/link").symlink_to(tmp_path / "host/secret")
-    assert written("main", tmp_path / "layer") == [Written("main", "/app/data", 5)]
+    assert largest_written_dirs("main", tmp_path / "layer") == [Written("main", "/app/data", 5)]
 
 
 def test_the_layer_of_a_container() -> None:

@@ -4,16 +4,16 @@ import msgspec
 import pytest
 
 from wherry.alerts import decide
-from wherry.alerts.decide import MAX_ALERTS, MAX_MESSAGES, WINDOW_S, Cause
-from wherry.alerts.message import MAX_BODY, format_message, shortened, without_markup
-from wherry.alerts.settings import FOR_S, Settings, parse_settings
+from wherry.alerts.decide import MAX_ALERTS, MAX_MESSAGES, WINDOW_S, AlertCause
+from wherry.alerts.message import MAX_BODY, format_message, neutralize_markdown, truncate_body
+from wherry.alerts.settings import FOR_S, AlertSettings, parse_settings
 
 
 def cause(key):
     """`shop/web` lies in the namespace shop, `backup/x` is a backup's, and `node/n` a node's."""
     first = key.partition("/")[0] if "/" in key else "default"
     lane = {"node": decide.CLUSTER, "backup": decide.BACKUPS}.get(first, first)
-    return Cause("objects", key, key, "why", subject=key, reason="Failing", lane=lane)
+    return AlertCause("objects", key, key, "why", subject=key, reason="Failing", lane=lane)
 
 
 def many(namespace, count):
@@ -25,20 +25,24 @@ class Owner:
         self.alerts, self.got, self.sent, self.now_s = [], [], {}, 0
 
     def look(self, seconds, *keys, away=False, **unknown):
-        unknown = decide.Unknown(**{name: frozenset(each) for name, each in unknown.items()})
+        unknown = decide.UnobservedScope(
+            **{name: frozenset(each) for name, each in unknown.items()}
+        )
         for _ in range(seconds // 10):
             causes = [*map(cause, keys)]
-            alerts = decide.observe(
+            alerts = decide.advance_alerts(
                 self.alerts, causes, unknown=unknown, now_s=self.now_s, for_s=FOR_S
             )
-            alerts = decide.forget(alerts, ["d"], self.now_s)
+            alerts = decide.drop_ended_alerts(alerts, ["d"], self.now_s)
             while not away:
-                lane, told = decide.next_message(decide.due(alerts, "d"), self.sent, self.now_s)
+                lane, told = decide.next_message(
+                    decide.due_notifications(alerts, "d"), self.sent, self.now_s
+                )
                 if not told:
                     break
                 self.got.append((self.now_s, format_message(told).title))
                 self.sent.setdefault(lane, []).append(self.now_s)
-                alerts = decide.record(alerts, "d", told)
+                alerts = decide.mark_delivered(alerts, "d", told)
             # Each look is that of a new leader.
             self.alerts = msgspec.json.decode(msgspec.json.encode(alerts), type=list[decide.Alert])
             self.now_s += 10
@@ -137,11 +141,11 @@ def test_nodes_then_backups_go_first_and_what_is_broken_precedes_what_is_over():
 
 def test_the_largest_state_fits_into_a_secret():
     long = "n" * 320
-    worst = Cause(
+    worst = AlertCause(
         "objects",
         long,
         long,
-        shortened('"' * 2 * MAX_BODY),
+        truncate_body('"' * 2 * MAX_BODY),
         long[:63],
         long[:260],
         "r" * 40,
@@ -154,7 +158,7 @@ def test_the_largest_state_fits_into_a_secret():
 
 
 def test_chat_services_get_no_markup_and_no_mention():
-    said = without_markup("@everyone <!channel> [a](http://b) **c** `d` _e_ DB_HOST")
+    said = neutralize_markdown("@everyone <!channel> [a](http://b) **c** `d` _e_ DB_HOST")
     assert not set(said) & set("<>[]*`")
     assert "@everyone" not in said
     assert "_e" not in said
@@ -165,7 +169,7 @@ def test_chat_services_get_no_markup_and_no_mention():
 def test_urls_are_read_as_editors_save_them(encoding):
     text = "# mine\r\n ntfy://a/b \r\n\r\nntfy://a/b\r\njson://c\r\n"
     data = {"urls": text.encode(encoding), "logs": "True\r\n".encode(encoding)}
-    assert parse_settings(data) == Settings(("ntfy://a/b", "json://c"), logs=True)
+    assert parse_settings(data) == AlertSettings(("ntfy://a/b", "json://c"), logs=True)
 
 
 @pytest.mark.parametrize(
@@ -175,4 +179,4 @@ def test_urls_are_read_as_editors_save_them(encoding):
 def test_a_mistake_is_named_and_changes_nothing(key, value):
     read = parse_settings({"urls": b"json://c", key: value.encode()})
     assert [each for each in read.mistakes if f"'{key}'" in each]
-    assert read == Settings(("json://c",), mistakes=read.mistakes)
+    assert read == AlertSettings(("json://c",), mistakes=read.mistakes)

@@ -6,13 +6,13 @@ import pytest
 
 from support.alert_receivers import http_receiver
 from wherry.alerts import masters, notifier, secrets
-from wherry.alerts.decide import Cause, Unknown
-from wherry.alerts.settings import Settings
+from wherry.alerts.decide import AlertCause, UnobservedScope
+from wherry.alerts.settings import AlertSettings
 from wherry.api.errors import ConflictError, UnavailableError
 from wherry.client.fake import FakeApi
-from wherry.machine.status.report import Facts, Process, as_json, judge
+from wherry.machine.status.report import ProcessStatus, StatusFacts, as_json, status_rows
 
-DISK = Cause("master/m1", "disk", "disk", "<b>full</b> @all")
+DISK = AlertCause("master/m1", "disk", "disk", "<b>full</b> @all")
 
 
 class Clock:
@@ -37,10 +37,10 @@ class Cluster:
     def __init__(self, *urls):
         self.clock = Clock()
         self.api = Store(self.clock)
-        self.settings = Settings(urls)
+        self.settings = AlertSettings(urls)
 
     def leader(self, *, alone=False):
-        recorded = asyncio.run(secrets.read(self.api, notifier.SECRET))
+        recorded = asyncio.run(secrets.read_secret(self.api, notifier.SECRET))
         return notifier.Notifier(self.api, self.clock, recorded, lambda: alone, self.word)
 
     async def word(self, cause):
@@ -48,7 +48,7 @@ class Cluster:
 
     def steps(self, leader, minutes, *causes):
         for _ in range(minutes):
-            asyncio.run(leader.step(self.settings, causes, Unknown(), ""))
+            asyncio.run(leader.update_and_notify(self.settings, causes, UnobservedScope(), ""))
             self.clock.at_s += 60
 
 
@@ -99,7 +99,7 @@ def test_a_webhook_gets_the_text_as_it_is_and_a_chat_without_markup():
 def test_a_message_is_worded_when_it_is_sent():
     with http_receiver() as web:
         cluster, web.away = Cluster(web.url), True
-        leader, crash = cluster.leader(), Cause("objects", "web", "web", "", lane="shop")
+        leader, crash = cluster.leader(), AlertCause("objects", "web", "web", "", lane="shop")
         cluster.steps(leader, 9, crash)
         web.away, now = False, cluster.clock.now()
         cluster.steps(leader, 1, crash)
@@ -115,20 +115,24 @@ def test_a_missing_master_is_the_same_cause_whoever_leads():
     seen = status(
         ("members", "WARNING"), ("members", "WARNING"), ("disk", "CRITICAL"), ("clock", "OK")
     )
-    keys = [[each.key for each in masters.causes_of(seen, name)] for name in ("m1", "m2")]
+    keys = [[each.key for each in masters.causes_from_status(seen, name)] for name in ("m1", "m2")]
     assert keys == [["masters/members", "master/m1/disk"], ["masters/members", "master/m2/disk"]]
 
 
 def test_a_silent_masters_alerts_stay_until_it_is_removed():
-    reports = {"m2": masters.Report(0, [DISK])}
-    assert masters.from_others(reports, status(), 10) == ([DISK], set())
-    assert masters.from_others(reports, status(), 999) == ([], {"master/m2"})
-    assert masters.from_others(reports, status(names=["m1"]), 999) == ([], set())
+    reports = {"m2": masters.MasterReport(0, [DISK])}
+    assert masters.causes_from_reports(reports, status(), 10) == ([DISK], set())
+    assert masters.causes_from_reports(reports, status(), 999) == ([], {"master/m2"})
+    assert masters.causes_from_reports(reports, status(names=["m1"]), 999) == ([], set())
 
 
 def test_what_why_tells_with_its_object_is_not_told_again_for_each_master():
-    process = Process("addon-backup", problems={"backup-claims": "a claim", "backup-prune": "full"})
-    facts = Facts(directory="/d", now_s=0, free_bytes=1 << 40, holder="up", processes=[process])
-    (cause,) = masters.causes_of(as_json("/d", judge(facts), facts), "m1")
+    process = ProcessStatus(
+        "addon-backup", problems={"backup-claims": "a claim", "backup-prune": "full"}
+    )
+    facts = StatusFacts(
+        directory="/d", now_s=0, free_bytes=1 << 40, holder="up", processes=[process]
+    )
+    (cause,) = masters.causes_from_status(as_json("/d", status_rows(facts), facts), "m1")
     assert cause.key == "masters/addon-backup"
     assert "a claim" not in cause.body

@@ -6,16 +6,16 @@ from dataclasses import replace
 import pytest
 
 from support.controllers.why_reader import MemoryReader
-from wherry.alerts.cause import word
-from wherry.alerts.decide import CLUSTER, Cause
+from wherry.alerts.cause import format_alert_text
+from wherry.alerts.decide import CLUSTER, AlertCause
 from wherry.alerts.objects import scan_nodes, scan_objects
-from wherry.alerts.settings import Settings
+from wherry.alerts.settings import AlertSettings
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import DEPLOYMENT
 from wherry.control.explanation import BROKEN, Ref
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.reader import CachedReader
-from wherry.explain.survey import Problem
+from wherry.explain.survey import SurveyProblem
 
 
 def obj(kind, name, namespace="shop", api_version="v1", **fields):
@@ -31,7 +31,7 @@ def node(name, ready):
 def test_the_scan_of_nodes_gives_the_key_of_the_whole_scan():
     objects = [node("lost", "Unknown"), node("fine", "True")]
     quick = scan_nodes(CachedReader(MemoryReader(objects))).found
-    whole = scan_objects(CachedReader(MemoryReader(objects)), Settings()).found
+    whole = scan_objects(CachedReader(MemoryReader(objects)), AlertSettings()).found
     assert list(quick) == list(whole) == ["node/lost/NodeNotReady"]
     assert [cause.lane for cause, _ in quick.values()] == [CLUSTER]
 
@@ -43,7 +43,7 @@ def test_a_missing_class_or_node_counts_against_the_namespace_that_names_it():
         obj("PersistentVolumeClaim", "data", spec=claim, status={"phase": "Pending"}),
         obj("Pod", "web", spec=pod, status={"phase": "Pending"}),
     ]
-    found = scan_objects(CachedReader(MemoryReader(objects)), Settings()).found
+    found = scan_objects(CachedReader(MemoryReader(objects)), AlertSettings()).found
     assert len(found) >= 2
     assert {cause.lane for cause, _ in found.values()} == {"shop"}
 
@@ -73,13 +73,13 @@ def test_a_service_stays_broken_while_its_pods_sockets_cannot_be_read():
             piece | {"addressType": "IPv4", "ports": [{"port": 80}]},
         ]
     )
-    before = scan_objects(CachedReader(server), Settings())
+    before = scan_objects(CachedReader(server), AlertSettings())
     cause, _ = before.found["shop/service/web/NotListening"]
-    assert not before.unknown.hides(cause)
+    assert not before.unknown.covers_cause(cause)
     server.silent = True
-    after = scan_objects(CachedReader(server), Settings())
+    after = scan_objects(CachedReader(server), AlertSettings())
     assert cause.key not in after.found
-    assert after.unknown.hides(cause)
+    assert after.unknown.covers_cause(cause)
 
 
 CRASH = Answer(Ref(DEPLOYMENT, "web", "shop"), BROKEN, "Failing", "is on node n1: container ends")
@@ -88,7 +88,9 @@ CRASH = Answer(Ref(DEPLOYMENT, "web", "shop"), BROKEN, "Failing", "is on node n1
 def worded(answer, *values):
     data = {str(n): base64.b64encode(each.encode()).decode() for n, each in enumerate(values)}
     reader = CachedReader(MemoryReader([obj("Secret", "s", data=data)]))
-    return word(Problem(answer, (), "key"), Cause("", "key", "web", ""), reader, logs=True)
+    return format_alert_text(
+        SurveyProblem(answer, (), "key"), AlertCause("", "key", "web", ""), reader, logs=True
+    )
 
 
 def test_a_message_begins_with_its_cause():

@@ -8,7 +8,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import InvalidQuantityError
-from wherry.api.quantity import cpu_millicores, format_bytes, format_size, parse_quantity, whole
+from wherry.api.quantity import (
+    cpu_millicores,
+    format_bytes,
+    format_size,
+    parse_quantity,
+    parse_whole_units,
+)
 
 
 @pytest.mark.parametrize(
@@ -36,7 +42,7 @@ def test_cpu_millicores(text: str, millicores: int) -> None:
     ],
 )
 def test_whole(text: str, value: int) -> None:
-    assert whole(text) == value
+    assert parse_whole_units(text) == value
 
 
 @pytest.mark.parametrize(
@@ -88,7 +94,7 @@ def test_order_and_sums_are_those_of_the_values(
 @given(numbers, suffixes)
 def test_rounding_is_up_and_by_less_than_one(number: Decimal, suffix: str) -> None:
     text = f"{number:f}{suffix}"
-    assert 0 <= whole(text) - parse_quantity(text) < 1
+    assert 0 <= parse_whole_units(text) - parse_quantity(text) < 1
     assert 0 <= cpu_millicores(text) - 1000 * parse_quantity(text) < 1
 
 
@@ -96,12 +102,12 @@ def test_rounding_is_up_and_by_less_than_one(number: Decimal, suffix: str) -> No
 def test_a_number_survives_being_written_in_any_suffix_that_divides_it(number: int) -> None:
     for suffix, factor in FACTORS.items():
         if number % factor == 0:
-            assert whole(f"{int(number / factor)}{suffix}") == number
+            assert parse_whole_units(f"{int(number / factor)}{suffix}") == number
 
 
 @pytest.mark.parametrize("text", ["0", "1000", "1025", "1Ki", "1536Mi", "3Gi", "2Pi"])
 def test_bytes_are_formatted_with_the_largest_exact_suffix(text):
-    assert format_bytes(whole(text)) == text
+    assert format_bytes(parse_whole_units(text)) == text
 
 
 @pytest.mark.parametrize(

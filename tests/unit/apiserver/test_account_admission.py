@@ -60,7 +60,7 @@ def test_what_an_earlier_namespace_left_behind_stays() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.NAMESPACE, name="shop")
         left = await w.get(kinds.SERVICE_ACCOUNT, "default", "shop")
-        key = BUILT_IN[kinds.NAMESPACE].key("", "shop")
+        key = BUILT_IN[kinds.NAMESPACE].storage_key("", "shop")
         await w.store.txn((), [DeleteRange(key)])  # as somebody with etcdctl does
         await w.create(kinds.NAMESPACE, name="shop")
         assert await w.get(kinds.SERVICE_ACCOUNT, "default", "shop") == left

@@ -31,7 +31,7 @@ def config(enable: str = "", disable: str = "", file: Path | None = None) -> Reg
         disable_admission_plugins=(disable,),
         admission_control_config_file=file,
     )
-    return RegistryConfig(admission=flags.config())
+    return RegistryConfig(admission=flags.load_config())
 
 
 def saved_on_windows(directory: Path, file: str, limits: str) -> Path:

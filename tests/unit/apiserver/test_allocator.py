@@ -13,7 +13,12 @@ from hypothesis import strategies as st
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InternalError, InvalidError, StatusError
-from wherry.apiserver.registry.allocator import IP_PREFIX, PORT_PREFIX, band, held
+from wherry.apiserver.registry.allocator import (
+    IP_PREFIX,
+    PORT_PREFIX,
+    allocated_ips_and_ports,
+    static_band_size,
+)
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.kinds.rules.fields import IMMUTABLE
 from wherry.store.kv import Range, prefix_end
@@ -42,7 +47,7 @@ async def check_invariant(w: World) -> None:
     ips: list[str] = []
     ports: list[str] = []
     for raw in (await w.api.list(kinds.SERVICE)).items:
-        has_ips, has_ports = held(orjson.loads(raw))
+        has_ips, has_ports = allocated_ips_and_ports(orjson.loads(raw))
         ips += has_ips
         ports += map(str, has_ports)
     assert len(ips) == len(set(ips))
@@ -73,8 +78,8 @@ def test_addresses_come_from_the_range_and_return_to_it() -> None:
     [(16, 0, 0), (100, 16, 16), (254, 16, 16), (2768, 173, 86), (65534, 256, 128)],
 )
 def test_the_lower_end_is_for_those_who_choose(size: int, addresses: int, ports: int) -> None:
-    assert band(size, least=16, part=16, most=256) == addresses
-    assert band(size, least=16, part=32, most=128) == ports
+    assert static_band_size(size, least=16, part=16, most=256) == addresses
+    assert static_band_size(size, least=16, part=32, most=128) == ports
 
 
 def test_nobody_is_given_what_is_for_those_who_choose_until_all_else_is_taken() -> None:

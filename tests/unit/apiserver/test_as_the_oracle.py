@@ -97,7 +97,7 @@ def test_what_an_earlier_release_stored_can_still_be_changed(name, change):
         kind, made = await create(w, name, {})
         old, row = merge_patch(made, change), BUILT_IN[kind]
         row.strategy.default(old)
-        key = row.key(made["metadata"].get("namespace", ""), "sample")
+        key = row.storage_key(made["metadata"].get("namespace", ""), "sample")
         await w.store.txn((), [Put(key, encode(old))])
         assert (await patch(w, kind, {"metadata": {"labels": {"a": "b"}}}))["metadata"]["labels"][
             "a"

@@ -11,28 +11,28 @@ import pytest
 
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError, InvalidError
-from wherry.apiserver.audit.event import DECISION, Record, render
-from wherry.apiserver.audit.file import RotatedFile, Rotation
+from wherry.apiserver.audit.event import DECISION, AuditRecord, render_event
+from wherry.apiserver.audit.file import RotatedFile, RotationLimits
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
-from wherry.apiserver.audit.policy import DEFAULT, Policy
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.audit.policy import DEFAULT, AuditPolicy
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.client.clock import SystemClock
 from wherry.process.config_file import read_config
 
 ANN = User("ann", ("devs",))
 REQUESTS = {
-    "pod": Attributes("create", "", "v1", "pods", namespace="a"),
-    "log": Attributes("get", "", "v1", "pods", "log", "b", "p"),
-    "role": Attributes("get", "rbac", "v1", "clusterroles", name="r"),
-    "health": Attributes("get", path="/healthz/ping"),
+    "pod": RequestAttributes("create", "", "v1", "pods", namespace="a"),
+    "log": RequestAttributes("get", "", "v1", "pods", "log", "b", "p"),
+    "role": RequestAttributes("get", "rbac", "v1", "clusterroles", name="r"),
+    "health": RequestAttributes("get", path="/healthz/ping"),
 }
 
 
-def policy(directory: Path, rules: str) -> Policy:
+def policy(directory: Path, rules: str) -> AuditPolicy:
     path = directory / "policy.yaml"
     text = f"apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{rules}]\n"
     path.write_text(text, encoding="utf-8-sig", newline="\r\n")
-    return read_config(path, Policy)
+    return read_config(path, AuditPolicy)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,9 @@ def policy(directory: Path, rules: str) -> Policy:
 def test_the_first_rule_that_matches_decides(tmp_path: Path, rule: str, matched: str) -> None:
     rules = policy(tmp_path, f"{{level: None, {rule}}}, {{level: Metadata}}")
     silent = [
-        name for name, asked in REQUESTS.items() if not rules.rule(ANN, asked, "ResponseComplete")
+        name
+        for name, asked in REQUESTS.items()
+        if not rules.find_rule(ANN, asked, "ResponseComplete")
     ]
     assert silent == matched.split()
 
@@ -95,12 +97,14 @@ def test_policies_that_are_refused(tmp_path: Path, rules: str, said: str) -> Non
 def test_what_a_level_holds(
     tmp_path: Path, rule: str, decision: str, sent: Any, answered: Any
 ) -> None:
-    record = Record(REQUESTS["pod"], ANN, annotations={DECISION: decision}, user_agent='a\n"b')
+    record = AuditRecord(REQUESTS["pod"], ANN, annotations={DECISION: decision}, user_agent='a\n"b')
     record.body, record.content_type = b"a: 1", "application/apply-patch+yaml"
     record.answer = b'{"metadata":{"name":"p","managedFields":[]}}'
     rules = policy(tmp_path, f"{{level: {rule}, omitStages: [RequestReceived]}}")
-    assert render(rules, record, "RequestReceived", now=0) == b""
-    (event,) = map(orjson.loads, render(rules, record, "ResponseComplete", now=1.5).splitlines())
+    assert render_event(rules, record, "RequestReceived", now=0) == b""
+    (event,) = map(
+        orjson.loads, render_event(rules, record, "ResponseComplete", now=1.5).splitlines()
+    )
     assert (event.get("requestObject"), event.get("responseObject")) == (sent, answered)
     assert event["objectRef"]["name"] == "p"
     assert event["stageTimestamp"] == "1970-01-01T00:00:01.500000Z"
@@ -108,7 +112,7 @@ def test_what_a_level_holds(
 
 @pytest.mark.parametrize(("backups", "age_s", "first"), [(0, 0, 0), (2, 0, 70), (0, 35, 50)])
 def test_two_workers_rotate_one_file(tmp_path: Path, backups: int, age_s: int, first: int) -> None:
-    path, rotation = tmp_path / "audit.log", Rotation(30, backups, age_s)
+    path, rotation = tmp_path / "audit.log", RotationLimits(30, backups, age_s)
     with closing(RotatedFile(path, rotation)) as one, closing(RotatedFile(path, rotation)) as other:
         for n in range(100):
             (one, other)[n % 2].write(b"%02d\n" % n, now=1000 + n)
@@ -124,7 +128,7 @@ def test_a_full_disk_is_counted_and_told_once(caplog: pytest.LogCaptureFixture) 
 
     audit = AuditLog(DEFAULT, full, clock=SystemClock(), rng=Random(1))
     for _ in range(3):
-        audit.log(Record(REQUESTS["log"]), "ResponseComplete")
+        audit.log_stage(AuditRecord(REQUESTS["log"]), "ResponseComplete")
     assert [metric.samples[0].value for metric in audit.collect()] == [3, 3]
     assert caplog.text.count("No space left") == 1
 
@@ -139,10 +143,10 @@ def test_flags_that_cannot_work(tmp_path: Path) -> None:
 
 
 def test_metadata_quotes_no_object_and_is_bounded() -> None:
-    asked = Attributes("patch", "", "v1", "secrets", name="x" * (4 << 20))
+    asked = RequestAttributes("patch", "", "v1", "secrets", name="x" * (4 << 20))
     status = InvalidError("Invalid value: the password").to_status()
-    record = Record(asked, uri=asked.name, code=422, status=status)
-    line = render(DEFAULT, record, "ResponseComplete", now=0)
+    record = AuditRecord(asked, uri=asked.name, code=422, status=status)
+    line = render_event(DEFAULT, record, "ResponseComplete", now=0)
     assert orjson.loads(line)["responseStatus"]["reason"] == "Invalid"
     assert b"password" not in line
     assert len(line) < 64 << 10
@@ -155,15 +159,15 @@ def test_a_batch_is_written_soon_and_at_the_end_as_each_stage_was(tmp_path: Path
         return [orjson.loads(e)["responseStatus"]["code"] for e in path.read_text().splitlines()]
 
     async def story() -> None:
-        flags, record = AuditFlags(audit_log_path=path), Record(REQUESTS["log"], code=200)
+        flags, record = AuditFlags(audit_log_path=path), AuditRecord(REQUESTS["log"], code=200)
         with open_audit_log(flags, clock=VirtualClock(), rng=Random(1)) as audit:
             assert audit is not None
-            audit.log(record, "ResponseStarted")
+            audit.log_stage(record, "ResponseStarted")
             record.code = 410
             assert codes() == []
             await asyncio.sleep(0.11)
             assert codes() == [200]
-            audit.log(record, "ResponseComplete")
+            audit.log_stage(record, "ResponseComplete")
         assert codes() == [200, 410]
 
     run(story())

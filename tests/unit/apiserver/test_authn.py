@@ -19,7 +19,7 @@ from cryptography.x509.oid import NameOID
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, InvalidError, NotFoundError, UnauthorizedError
-from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.access import AccessGate
 from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
 from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.access.authorization.authorizer import Authorizer
@@ -27,7 +27,7 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import create_ca, create_signing_key, issue
 from wherry.pki.subject import Subject
-from wherry.pki.trust import Authorities
+from wherry.pki.trust import ClientCaBundle
 
 TOKENS = TokenConfig(signing_key=create_signing_key())
 CONFIG = RegistryConfig(tokens=TOKENS)
@@ -295,7 +295,7 @@ def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         token = await token_for(w, expirationSeconds=600)
-        access = Access(authenticator(w), Authorizer(w.registry.caches))
+        access = AccessGate(authenticator(w), Authorizer(w.registry.caches))
         await asyncio.sleep(601)
         with caplog.at_level(logging.INFO), pytest.raises(UnauthorizedError) as refused:
             await access.authenticate(None, token)
@@ -303,7 +303,7 @@ def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
         assert "[invalid bearer token, service account token has expired]" in caplog.text
         assert token not in caplog.text
         with pytest.raises(UnauthorizedError, match="service account token has expired"):
-            await access.review(token, ())
+            await access.review_token(token, ())
 
     in_world(run, config=CONFIG)
 
@@ -312,9 +312,9 @@ def test_a_known_certificate_stops_counting_when_its_authority_is_replaced() -> 
     async def run(w: World) -> None:
         old, new = (create_ca(name, now_s=w.clock.now()) for name in ("old", "new"))
         jane = issue(old, Subject("jane"), now_s=w.clock.now()).certificate
-        who = Authenticator(w.registry, clock=w.clock, authorities=Authorities(old.certificate))
+        who = Authenticator(w.registry, clock=w.clock, authorities=ClientCaBundle(old.certificate))
         assert (await who.authenticate(jane, "")).name == "jane"
-        who.trust(Authorities(new.certificate))
+        who.set_trusted_cas(ClientCaBundle(new.certificate))
         with pytest.raises(UnauthorizedError):
             await who.authenticate(jane, "")
 

@@ -11,9 +11,9 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.access.gate import forbidden, selected
+from wherry.apiserver.access.gate import forbidden_error, with_field_selector
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
-from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
+from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 
 CONTAINER = {
     "name": "c",
@@ -75,7 +75,7 @@ ACCOUNT = User(
 )
 
 
-def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> Attributes:
+def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> RequestAttributes:
     resource, _, subresource = resource.partition("/")
     group = {
         "csinodes": "storage.k8s.io",
@@ -85,23 +85,23 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         "endpointslices": "discovery.k8s.io",
         "certificatesigningrequests": "certificates.k8s.io",
     }.get(resource, "")
-    return Attributes(verb, group, "v1", resource, subresource, namespace, name)
+    return RequestAttributes(verb, group, "v1", resource, subresource, namespace, name)
 
 
 @pytest.mark.parametrize(
     ("user", "attributes", "allowed"),
     [
         (ADMIN, on("delete", "nodes", "n1"), True),
-        (ADMIN, Attributes("get", path="/metrics"), True),
-        (ANONYMOUS, Attributes("get", path="/readyz"), True),
-        (ANONYMOUS, Attributes("get", path="/api"), False),
+        (ADMIN, RequestAttributes("get", path="/metrics"), True),
+        (ANONYMOUS, RequestAttributes("get", path="/readyz"), True),
+        (ANONYMOUS, RequestAttributes("get", path="/api"), False),
         (ANONYMOUS, on("list", "pods"), False),
-        (JOE, Attributes("get", path="/apis/apps/v1"), True),
-        (JOE, Attributes("get", path="/metrics"), False),
+        (JOE, RequestAttributes("get", path="/apis/apps/v1"), True),
+        (JOE, RequestAttributes("get", path="/metrics"), False),
         (JOE, on("list", "pods"), False),
         (
             JOE,
-            Attributes("create", "authorization.k8s.io", "v1", "selfsubjectaccessreviews"),
+            RequestAttributes("create", "authorization.k8s.io", "v1", "selfsubjectaccessreviews"),
             True,
         ),
         (NODE, on("list", "pods", namespace=""), False),
@@ -113,12 +113,12 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (NODE, on("patch", "nodes/status", "n1", ""), True),
         *((NODE, on("watch", "secrets", n), True) for n in ("env", "pull", "projected")),
         (NODE, on("get", "secrets", "env", "kube-system"), False),
-        (NODE, selected(on("watch", "pods"), "spec.nodeName=n1"), True),
-        (NODE, selected(on("watch", "pods", "other"), "spec.nodeName=n1"), False),
+        (NODE, with_field_selector(on("watch", "pods"), "spec.nodeName=n1"), True),
+        (NODE, with_field_selector(on("watch", "pods", "other"), "spec.nodeName=n1"), False),
         (NODE, on("get", "csinodes", "n1", ""), True),
         (NODE, on("get", "csinodes", "n2", ""), False),
         (NODE, on("watch", "csinodes", "n1", ""), False),
-        (NODE, selected(on("watch", "secrets"), "metadata.name=env"), True),
+        (NODE, with_field_selector(on("watch", "secrets"), "metadata.name=env"), True),
         (NODE, on("watch", "secrets", "wherry-registries", "kube-system"), True),
         (NODE, on("update", "secrets", "wherry-registries", "kube-system"), False),
         (NODE, on("update", "secrets", "env"), False),
@@ -143,7 +143,7 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
             for verb in ("list", "watch")
         ),
         (SCHEDULER, on("list", "secrets", namespace=""), False),
-        (ACCOUNT, Attributes("get", path="/openid/v1/jwks"), True),
+        (ACCOUNT, RequestAttributes("get", path="/openid/v1/jwks"), True),
         (NODE, on("delete", "nodes", "n1", ""), False),
         (NODE, on("update", "leases", "n1", "kube-node-lease"), True),
         (NODE, on("update", "leases", "n2", "kube-node-lease"), False),
@@ -196,13 +196,15 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (ANONYMOUS, on("get", "secrets", "cluster-info", "kube-public"), False),
     ],
 )
-def test_policy(policy: Authorizer, user: User, attributes: Attributes, allowed: bool) -> None:
-    assert policy.decide(user, attributes).allowed is allowed
+def test_policy(
+    policy: Authorizer, user: User, attributes: RequestAttributes, allowed: bool
+) -> None:
+    assert policy.authorize(user, attributes).allowed is allowed
 
 
 def test_a_refusal_reads_as_upstreams(policy: Authorizer) -> None:
     attributes = on("list", "pods")
-    error = forbidden(JOE, attributes, policy.decide(JOE, attributes).reason)
+    error = forbidden_error(JOE, attributes, policy.authorize(JOE, attributes).reason)
     assert error.message == (
         'pods is forbidden: User "joe" cannot list resource "pods" in API group "" in the '
         'namespace "default"'
@@ -210,7 +212,7 @@ def test_a_refusal_reads_as_upstreams(policy: Authorizer) -> None:
 
 
 def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
-    resources, others = policy.rules(JOE, "default")
+    resources, others = policy.rules_for_user(JOE, "default")
     assert resources == [
         # Two rules: one of two groups would grant, and kubectl list, reviews that do not exist.
         {
@@ -225,7 +227,7 @@ def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
         },
     ]
     assert any("/healthz" in rule["nonResourceURLs"] for rule in others)
-    everything, _ = policy.rules(ADMIN, "default")
+    everything, _ = policy.rules_for_user(ADMIN, "default")
     assert {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]} in everything
 
 
@@ -234,4 +236,4 @@ def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
 )
 def test_a_selector_names_the_object_only_for_reads(verb: str, name: str) -> None:
     """Otherwise a rule with `resourceNames` would allow the creation of any object."""
-    assert selected(on(verb, "secrets"), "metadata.name=web").name == name
+    assert with_field_selector(on(verb, "secrets"), "metadata.name=web").name == name

@@ -3,14 +3,14 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.apiserver.cache.cache import Entries
-from wherry.apiserver.cache.storage import Entry, Index
+from wherry.apiserver.cache.cache import SortedEntries
+from wherry.apiserver.cache.storage import CacheEntry, IndexedFields
 
 KEYS = st.binary(min_size=1, max_size=2)
 
 
-def entry(key: bytes, revision: int = 1) -> Entry:
-    return Entry(key, revision, b" " * revision, Index())
+def entry(key: bytes, revision: int = 1) -> CacheEntry:
+    return CacheEntry(key, revision, b" " * revision, IndexedFields())
 
 
 @given(
@@ -28,7 +28,7 @@ def test_entries_are_a_sorted_dictionary(
     most: int | None,
 ) -> None:
     model = {key: entry(key) for key in loaded}
-    entries = Entries(model.values())
+    entries = SortedEntries(model.values())
     for revision, (put, key) in enumerate(steps, 2):
         if put:
             new = entry(key, revision)
@@ -36,11 +36,11 @@ def test_entries_are_a_sorted_dictionary(
             model[key] = new
         else:
             assert entries.pop(key) is model.pop(key, None)
-    assert entries.between(b"", b"\xff" * 3) == [model[key] for key in sorted(model)]
+    assert entries.entries_in_range(b"", b"\xff" * 3) == [model[key] for key in sorted(model)]
     assert entries.size_bytes == sum(len(each.object) for each in model.values())
     for key in {*loaded, *(key for _, key in steps)}:
         assert entries.get(key) is model.get(key)
     wanted = [model[key] for key in sorted(model) if start <= key < end]
-    assert entries.between(start, end) == wanted
-    assert entries.between(start, end, most) == wanted[:most]
+    assert entries.entries_in_range(start, end) == wanted
+    assert entries.entries_in_range(start, end, most) == wanted[:most]
     assert entries.count(start, end) == len(wanted)

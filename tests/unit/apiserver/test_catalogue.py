@@ -8,7 +8,7 @@ from support.apiserver.widgets import V1, define, make
 from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi
-from wherry.apiserver.rest.info import Paths
+from wherry.apiserver.rest.info import PathParser
 from wherry.apiserver.verbs import ApiRequest, ListOptions, WatchOptions
 from wherry.client.api import EventType
 from wherry.kinds.catalogue import BUILT_IN, KINDS, Catalogue
@@ -24,26 +24,28 @@ def test_every_constant_has_a_row_and_documents_have_their_order() -> None:
 
 def test_a_kind_that_is_not_served_is_not_found() -> None:
     few = Catalogue([BUILT_IN[kinds.POD]])
-    assert few.at("", "v1", "pods") is few.of(kinds.POD) is BUILT_IN[kinds.POD]
-    assert few.at("", "v1", "nodes") is None
+    assert (
+        few.find_by_plural("", "v1", "pods") is few.resource_for(kinds.POD) is BUILT_IN[kinds.POD]
+    )
+    assert few.find_by_plural("", "v1", "nodes") is None
     with pytest.raises(KeyError):
-        few.of(kinds.NODE)
+        few.resource_for(kinds.NODE)
 
 
 def test_reviews_are_none_of_the_registrys() -> None:
     address = ("authentication.k8s.io", "v1", "tokenreviews")
-    assert Catalogue().at(*address) is None
-    assert Catalogue().at(*address, by="reviews") is not None
+    assert Catalogue().find_by_plural(*address) is None
+    assert Catalogue().find_by_plural(*address, by="reviews") is not None
 
 
 def test_a_kind_is_added_while_the_server_runs() -> None:
     catalogue = Catalogue()
-    paths, discovery, openapi = Paths(catalogue), Discovery(catalogue), OpenApi(catalogue)
+    paths, discovery, openapi = PathParser(catalogue), Discovery(catalogue), OpenApi(catalogue)
 
     def mentioned() -> list[bool]:
-        resources = discovery.resources(V1.group, V1.version)
-        described = openapi.group_version(f"apis/{V1.api_version}")
-        found = paths.route(PATH, paths.split(PATH)) is not None
+        resources = discovery.api_resource_list(V1.group, V1.version)
+        described = openapi.v3_group_version(f"apis/{V1.api_version}")
+        found = paths.find_route(PATH, paths.split(PATH)) is not None
         return [
             found,
             *(d is not None and b"/widgets" in d.body for d in (described, openapi.v2_json())),
@@ -61,7 +63,7 @@ def test_a_kind_is_added_while_the_server_runs() -> None:
         )
         await w.store.txn([], [Put(b"/registry/example.test/widgets/default/a", before)])
         await define(w)
-        late = catalogue.of(V1)
+        late = catalogue.resource_for(V1)
         assert mentioned() == [True] * 4
 
         listed = await w.registry.list(

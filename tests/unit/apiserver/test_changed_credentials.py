@@ -9,10 +9,10 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.serving.access_flags import AccessFlags, set_up
+from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.client.clock import SystemClock
-from wherry.machine.join.cluster_info import read_cluster_info
+from wherry.machine.join.cluster_info import parse_cluster_info
 from wherry.pki.certificates import create_ca
 
 OLD, NEW = (create_ca("wherry-ca", now_s=0).certificate for _ in range(2))
@@ -25,7 +25,7 @@ async def authority_after(w: World, *configs: BootstrapConfig) -> bytes:
         await asyncio.sleep(30)
         for task in running:
             task.cancel()
-    return read_cluster_info(await w.get(kinds.CONFIG_MAP, "cluster-info", "kube-public")).ca
+    return parse_cluster_info(await w.get(kinds.CONFIG_MAP, "cluster-info", "kube-public")).ca
 
 
 def test_cluster_info_gets_the_authority_of_an_api_server_that_starts() -> None:
@@ -60,7 +60,9 @@ def test_a_line_that_is_removed_from_the_token_file_ends_its_token(tmp_path: Pat
 
     async def run(w: World) -> None:
         flags, rng = AccessFlags(token_auth_file=tokens), random.Random(1)
-        gate = set_up(flags, w.registry, w.store, ca_file=ca, clock=SystemClock(), rng=rng)
+        gate = build_access_gate(
+            flags, w.registry, w.store, ca_file=ca, clock=SystemClock(), rng=rng
+        )
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(gate.run())
             await asyncio.sleep(30)

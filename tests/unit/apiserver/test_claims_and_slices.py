@@ -22,11 +22,11 @@ from support.objects.strategy_cases import created, cut, refused, status_refused
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
 from wherry.apiserver.access.authorization import node
-from wherry.apiserver.access.gate import selected
+from wherry.apiserver.access.gate import with_field_selector
 from wherry.apiserver.registry.local_api import LocalApi
-from wherry.apiserver.verbs import ApiRequest, Attributes, DeleteOptions, ListOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.usage import tracked, usage_of
+from wherry.kinds.usage import tracked_resource_names, usage_of
 
 R, D = "resource.k8s.io/v1", "spec.devices[0]"
 
@@ -110,7 +110,7 @@ def test_the_status_of_a_claim(old: Json, new: Json, fields: list[str]) -> None:
 def test_a_quota_counts_the_most_devices_that_a_claim_may_get() -> None:
     either = {"firstAvailable": [{"deviceClassName": "gpu", "count": n} for n in (4, 2)]}
     kind, obj = device_claim("c", request(), request(allocationMode="All"), either)
-    [name] = tracked(kind, ["pods", "gpu.deviceclass.resource.k8s.io/devices"])
+    [name] = tracked_resource_names(kind, ["pods", "gpu.deviceclass.resource.k8s.io/devices"])
     assert usage_of(kind, obj, now=0)[name] == "37"
 
 
@@ -123,15 +123,22 @@ def test_a_data_source_stands_in_both_fields() -> None:
 
 @pytest.mark.parametrize("name", ["n1", "n2"])
 def test_a_node_reads_only_its_own(name: str) -> None:
-    slices = Attributes("list", "resource.k8s.io", "v1", "resourceslices")
-    csi_node = Attributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
-    creation = Attributes("create", "resource.k8s.io", "v1", "resourceslices")
-    assert node.decide("n1", creation, lambda *_: False).allowed  # NodeRestriction narrows it
-    sweep = Attributes("deletecollection", "resource.k8s.io", "v1", "resourceslices")
-    assert not node.decide("n1", sweep, lambda *_: True).allowed
-    assert not selected(sweep, "metadata.name=a").name  # `resourceNames` allow no deletecollection
-    for asked in (*(selected(each, f"spec.nodeName={name}") for each in (slices, sweep)), csi_node):
-        assert node.decide("n1", asked, lambda *_: False).allowed == (name == "n1")
+    slices = RequestAttributes("list", "resource.k8s.io", "v1", "resourceslices")
+    csi_node = RequestAttributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
+    creation = RequestAttributes("create", "resource.k8s.io", "v1", "resourceslices")
+    assert node.authorize_node(
+        "n1", creation, lambda *_: False
+    ).allowed  # NodeRestriction narrows it
+    sweep = RequestAttributes("deletecollection", "resource.k8s.io", "v1", "resourceslices")
+    assert not node.authorize_node("n1", sweep, lambda *_: True).allowed
+    assert not with_field_selector(
+        sweep, "metadata.name=a"
+    ).name  # `resourceNames` allow no deletecollection
+    for asked in (
+        *(with_field_selector(each, f"spec.nodeName={name}") for each in (slices, sweep)),
+        csi_node,
+    ):
+        assert node.authorize_node("n1", asked, lambda *_: False).allowed == (name == "n1")
 
 
 def test_a_node_cannot_give_itself_a_config_source() -> None:
@@ -165,8 +172,8 @@ def test_a_node_writes_only_its_own() -> None:
         await api.create(kinds.RESOURCE_SLICE, orjson.dumps(devices("n1")[1]))
         await w.api.list(kinds.RESOURCE_SLICE)  # waits for the cache
         for verb, name in product(("get", "update", "patch", "delete"), ("n1", "n2")):
-            asked = Attributes(verb, "resource.k8s.io", "v1", "resourceslices", name=name)
-            decision = w.registry.authorizer.decide(user_named("system:node:n1"), asked)
+            asked = RequestAttributes(verb, "resource.k8s.io", "v1", "resourceslices", name=name)
+            decision = w.registry.authorizer.authorize(user_named("system:node:n1"), asked)
             assert decision.allowed == (name == "n1")
         sweep = ApiRequest(
             "deletecollection", BUILT_IN[kinds.RESOURCE_SLICE], user=user_named("system:node:n1")

@@ -16,7 +16,7 @@ def test_what_is_forgotten_is_one_interval_old_however_many_servers_there_are() 
         for _ in range(4):
             revisions.append((await store.txn((), [Put(b"k", b"v")])).revision)
             for server in servers:
-                await server.round()
+                await server.compact_once()
         for revision in revisions[:2]:
             with pytest.raises(CompactedError):
                 await store.range(Range(b"k", revision=revision))

@@ -13,7 +13,7 @@ from wherry.api.errors import (
     InvalidError,
     MethodNotAllowedError,
 )
-from wherry.apiserver.verbs import ApiRequest, ListOptions, check_served
+from wherry.apiserver.verbs import ApiRequest, ListOptions, check_verb_is_served
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -225,7 +225,7 @@ def test_lists_of_what_was_never_there(options: ListOptions, message: str) -> No
 
 
 def test_nobody_deletes_in_all_namespaces_at_once() -> None:
-    check_served(ApiRequest("deletecollection", MAPS, "default"))
-    check_served(ApiRequest("deletecollection", BUILT_IN[kinds.PERSISTENT_VOLUME]))
+    check_verb_is_served(ApiRequest("deletecollection", MAPS, "default"))
+    check_verb_is_served(ApiRequest("deletecollection", BUILT_IN[kinds.PERSISTENT_VOLUME]))
     with pytest.raises(MethodNotAllowedError):
-        check_served(ApiRequest("deletecollection", MAPS))
+        check_verb_is_served(ApiRequest("deletecollection", MAPS))

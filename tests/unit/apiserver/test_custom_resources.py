@@ -115,7 +115,9 @@ def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> N
             }
             await w.api.delete(CRD, V1.qualified)
             await asyncio.sleep(1)
-            assert [row.kind.plural for row in other.catalogue.rows if row.custom] == ["gadgets"]
+            assert [row.kind.plural for row in other.catalogue.served_resources if row.custom] == [
+                "gadgets"
+            ]
             running.cancel()
 
     in_world(run, slow=True)
@@ -139,7 +141,7 @@ def test_a_definition_cannot_replace_a_built_in_kind() -> None:
         forced = {"conditions": [{"type": "Established", "status": "True"}]}
         await patch(w, "subnetleases.wherry.io", CRD, "status", status=forced)
         await asyncio.sleep(1)
-        assert not any(row.custom for row in w.registry.catalogue.rows)
+        assert not any(row.custom for row in w.registry.catalogue.served_resources)
 
     in_world(run)
 
@@ -150,11 +152,11 @@ def test_a_server_that_starts_never_calls_a_custom_kind_unknown() -> None:
         await make(w)
         other = Registry(w.store, clock=w.clock, rng=random.Random(2))
         with pytest.raises(ServiceUnavailableError):
-            other.catalogue.at(V1.group, V1.version, V1.plural)
+            other.catalogue.find_by_plural(V1.group, V1.version, V1.plural)
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(other.run())
             await other.synced.wait()
-            assert other.caches[other.catalogue.of(V1)].count() == 1
+            assert other.caches[other.catalogue.resource_for(V1)].count() == 1
             running.cancel()
 
     in_world(run)
@@ -227,7 +229,7 @@ def test_server_side_apply_merges_by_the_schema() -> None:
             config = {"apiVersion": V1.api_version, "kind": V1.kind, "metadata": {"name": "a"}}
             request = ApiRequest(
                 "patch",
-                w.registry.catalogue.of(V1),
+                w.registry.catalogue.resource_for(V1),
                 "default",
                 "a",
                 user=ADMIN,
@@ -258,13 +260,13 @@ def test_documents() -> None:
             version(name="v2"),
             version(name="v3", served=False),
         )
-        rows = [w.registry.catalogue.of(kind) for kind in (V1, V2)]
+        rows = [w.registry.catalogue.resource_for(kind) for kind in (V1, V2)]
         assert (
             rows[0].deprecated == "example.test/v1 Widget is deprecated; use example.test/v2 Widget"
         )
         openapi, name = OpenApi(Catalogue(rows)), "test.example.v1.Widget"
-        group = Discovery(w.registry.catalogue).group(V1.group)
-        v3 = openapi.group_version("apis/example.test/v1")
+        group = Discovery(w.registry.catalogue).api_group(V1.group)
+        v3 = openapi.v3_group_version("apis/example.test/v1")
         assert group is not None
         assert v3 is not None
         assert [each["version"] for each in orjson.loads(group.body)["versions"]] == ["v2", "v1"]

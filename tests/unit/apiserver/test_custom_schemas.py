@@ -17,10 +17,10 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.formats import FORMATS
 from wherry.kinds.custom.jsonpath import syntax_error
 from wherry.kinds.custom.printer import columns_of
-from wherry.kinds.custom.rows import served_rows
-from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, Structural
-from wherry.kinds.custom.validation import same, validate
-from wherry.kinds.schema.problem import Report
+from wherry.kinds.custom.rows import served_resources
+from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, StructuralSchema
+from wherry.kinds.custom.validation import json_equal, validate
+from wherry.kinds.schema.problem import TypeCheckReport
 
 
 def load(text: str) -> Any:
@@ -28,14 +28,16 @@ def load(text: str) -> Any:
 
 
 def settled(schema: Any, value: Any) -> Any:
-    structural = Structural(schema)
-    return structural.default(structural.prune(value, None, Report()))
+    structural = StructuralSchema(schema)
+    return structural.apply_defaults(structural.prune(value, None, TypeCheckReport()))
 
 
 def accepted(crd: Any) -> Any:
     request = ApiRequest("create", BUILT_IN[CRD])
     checked = prepare.check_types(request, crd)
-    prepare.finish_create(request, prepare.begin_create(request, checked, now=0, uid="u"))
+    prepare.validate_for_create(
+        request, prepare.prepare_for_create(request, checked, now=0, uid="u")
+    )
     return checked
 
 
@@ -135,7 +137,7 @@ CELLS = [
 
 @pytest.mark.parametrize(("schema", "sent", "stored"), SETTLED)
 def test_pruning_and_defaulting(schema: str, sent: str, stored: str) -> None:
-    assert same(settled(load(schema), load(sent)), load(stored))
+    assert json_equal(settled(load(schema), load(sent)), load(stored))
 
 
 NAMES = st.sampled_from(["a", "b", "metadata"])
@@ -172,13 +174,13 @@ def schema_and_value(draw: st.DrawFn, depth: int = 3) -> tuple[Any, Any]:
 )
 def test_pruning_and_defaulting_are_idempotent(drawn: tuple[Any, Any]) -> None:
     schema, value = copy.deepcopy(drawn)
-    structural, report = Structural(schema), Report()
-    pruned = structural.prune(value, None, Report())
-    assert same(structural.prune(pruned, None, report), pruned)
+    structural, report = StructuralSchema(schema), TypeCheckReport()
+    pruned = structural.prune(value, None, TypeCheckReport())
+    assert json_equal(structural.prune(pruned, None, report), pruned)
     assert not report.unknown
-    once = structural.default(pruned)
-    assert same(structural.default(copy.deepcopy(once)), once)
-    assert same(settled(schema, once), once)
+    once = structural.apply_defaults(pruned)
+    assert json_equal(structural.apply_defaults(copy.deepcopy(once)), once)
+    assert json_equal(settled(schema, once), once)
     assert (schema, value) == drawn
 
 
@@ -283,7 +285,7 @@ def test_a_damaged_definition_is_refused_or_can_be_served() -> None:
     rows = []
     for crd in damaged(definition(entry, conversion={"strategy": "Webhook", "webhook": webhook})):
         with suppress(StatusError):
-            rows += served_rows(accepted(crd))
+            rows += served_resources(accepted(crd))
     assert {row.kind.plural for row in rows} == {"widgets"}
 
 

@@ -10,7 +10,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.apiserver.widgets import CRD, V1, V2, define, make, patch, version
 from wherry.api.errors import BadRequestError, InvalidError
-from wherry.apiserver.registry.custom.review import converted, review_of
+from wherry.apiserver.registry.custom.review import build_conversion_review, read_converted_objects
 from wherry.store.kv import Range
 
 COLOURED = "{type: object, properties: {colour: {type: string}}}"
@@ -84,11 +84,13 @@ def test_a_watch_that_opens_while_the_schema_changes_shows_nothing_by_the_old_on
 
 def answered(change: Callable[[Any, Any], object]) -> Any:
     sent = {"apiVersion": V1.api_version, "kind": V1.kind, "metadata": {"name": "a"}}
-    review = review_of({"conversionReviewVersions": ["v9", "v1"]}, [sent], V2.api_version, "u")
+    review = build_conversion_review(
+        {"conversionReviewVersions": ["v9", "v1"]}, [sent], V2.api_version, "u"
+    )
     obj = sent | {"apiVersion": V2.api_version, "metadata": {"name": "a"}}
     response = {"uid": "u", "result": {"status": "Success"}, "convertedObjects": [obj]}
     change(response, obj)
-    return converted(review, orjson.dumps(review | {"response": response}))
+    return read_converted_objects(review, orjson.dumps(review | {"response": response}))
 
 
 def test_a_success_may_have_null_as_its_message() -> None:

@@ -9,13 +9,16 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE, SERVICE_ACCOUNT
-from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.access import AccessGate
 from wherry.apiserver.access.authentication.authenticator import Authenticator
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authorizer
-from wherry.apiserver.access.authorization.default_roles import AUTOUPDATE, default_objects
-from wherry.apiserver.access.gate import authorize
+from wherry.apiserver.access.authorization.default_roles import (
+    AUTOUPDATE,
+    default_roles_and_bindings,
+)
+from wherry.apiserver.access.gate import require_authorized
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 
 
 async def start(w: World) -> None:
@@ -27,7 +30,7 @@ def test_they_are_what_the_api_would_store() -> None:
     async def run(w: World) -> None:
         for name in ("kube-system", "kube-public"):
             await w.create(NAMESPACE, name=name)
-        for obj in default_objects():
+        for obj in default_roles_and_bindings():
             [kind] = (each for each in RBAC_KINDS if each.kind == obj["kind"])
             namespace = obj["metadata"].get("namespace", "")
             made = orjson.loads(await w.api.create(kind, orjson.dumps(obj), namespace))
@@ -41,7 +44,7 @@ def test_servers_that_start_together_or_again_write_each_object_once() -> None:
         before = w.store.known_revision()
         await asyncio.gather(start(w), start(w))
         await start(w)
-        assert w.registry.feed.revision - before == len(list(default_objects()))
+        assert w.registry.feed.revision - before == len(list(default_roles_and_bindings()))
 
     in_world(run)
 
@@ -71,9 +74,14 @@ def test_what_is_missing_comes_back(autoupdate: str) -> None:
 def test_former_administrators_keep_their_rights_until_the_binding_is_deleted() -> None:
     async def run(w: World) -> None:
         def allowed() -> list[bool]:
-            asked, account = Attributes("create", resource="pods"), "serviceaccount:kube-system"
+            asked, account = (
+                RequestAttributes("create", resource="pods"),
+                "serviceaccount:kube-system",
+            )
             users = ("kube-controller-manager", f"{account}:addon", f"{account}:default")
-            return [w.registry.authorizer.decide(User(f"system:{u}"), asked).allowed for u in users]
+            return [
+                w.registry.authorizer.authorize(User(f"system:{u}"), asked).allowed for u in users
+            ]
 
         await w.create(NAMESPACE, name="kube-system")
         await w.create(SERVICE_ACCOUNT, "kube-system", name="addon")
@@ -91,15 +99,15 @@ def test_until_they_are_written_clients_are_told_to_retry() -> None:
     async def run(w: World) -> None:
         roles = BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1))
         who = Authenticator(w.registry, clock=w.clock)
-        gate = Access(who, Authorizer(w.registry.caches), ready=roles.done.is_set)
-        scheduler, asked = User("system:kube-scheduler"), Attributes("list", resource="pods")
-        authorize(gate, User("admin", ("system:masters",)), asked)
+        gate = AccessGate(who, Authorizer(w.registry.caches), ready=roles.done.is_set)
+        scheduler, asked = User("system:kube-scheduler"), RequestAttributes("list", resource="pods")
+        require_authorized(gate, User("admin", ("system:masters",)), asked)
         with pytest.raises(ServiceUnavailableError):
-            authorize(gate, scheduler, asked)
-        assert all(gate.checks().values())
+            require_authorized(gate, scheduler, asked)
+        assert all(gate.readiness_checks().values())
         await roles.run()
-        authorize(gate, scheduler, asked)
-        assert not any(gate.checks().values())
+        require_authorized(gate, scheduler, asked)
+        assert not any(gate.readiness_checks().values())
 
     in_world(run)
 
@@ -107,7 +115,7 @@ def test_until_they_are_written_clients_are_told_to_retry() -> None:
 def test_viewers_read_metrics_without_the_role_of_metrics_servers_manifest() -> None:
     assert any(
         (rule["apiGroups"], rule["resources"]) == (["metrics.k8s.io"], ["pods"])
-        for role in default_objects()
+        for role in default_roles_and_bindings()
         if role["metadata"]["name"] != "system:aggregated-metrics-reader"
         and "rbac.authorization.k8s.io/aggregate-to-view" in role["metadata"]["labels"]
         for rule in role["rules"]

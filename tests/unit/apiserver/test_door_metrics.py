@@ -7,10 +7,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
-from wherry.apiserver.metrics import Levels, Metrics, address_of
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.metrics import GaugeCollector, RequestMetrics, resource_labels
+from wherry.apiserver.verbs import RequestAttributes
 from wherry.http import Limits
-from wherry.http.bounds import Flight
+from wherry.http.bounds import InFlightLimiter
 
 POD = ("", "v1", "pods", "", "resource")
 LABELS = {
@@ -28,10 +28,10 @@ UPSTREAM = ["0.005", "0.025", "0.05", "0.1", "0.2", "0.4", "0.6", "0.8", "1.0", 
 
 def test_requests_are_counted_by_all_that_they_are() -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
+    metrics = RequestMetrics(registry)
     for code in (200, 200, 404):
-        metrics.count("rest", "get", POD, code, 0.0)
-    metrics.count("grpc", "get", POD, 200, 0.0)
+        metrics.count_request("rest", "get", POD, code, 0.0)
+    metrics.count_request("grpc", "get", POD, 200, 0.0)
     assert [
         registry.get_sample_value("apiserver_request_total", {**LABELS, "code": code})
         for code in ("200", "404", "500")
@@ -41,10 +41,10 @@ def test_requests_are_counted_by_all_that_they_are() -> None:
 
 def test_what_the_usual_alerts_read() -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
-    metrics.count("rest", "get", POD, 429, 0.0)
-    metrics.count("rest", "create", ("", "v1", "pods", "eviction", "resource"), 429, 0.0)
-    metrics.certified(5000)
+    metrics = RequestMetrics(registry)
+    metrics.count_request("rest", "get", POD, 429, 0.0)
+    metrics.count_request("rest", "create", ("", "v1", "pods", "eviction", "resource"), 429, 0.0)
+    metrics.observe_certificate_lifetime(5000)
     value = registry.get_sample_value
     assert value("apiserver_request_terminations_total", {**LABELS, "code": "429"}) == 1
     assert generate_latest(registry).count(b"\napiserver_request_terminations_total") == 1
@@ -72,9 +72,9 @@ def test_what_the_usual_alerts_read() -> None:
 )
 def test_verbs_are_those_of_upstreams_dashboards(verb: str, subresource: str, name: str) -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
+    metrics = RequestMetrics(registry)
     address = (*POD[:3], subresource, "resource")
-    metrics.count("rest", verb, address, 200, 0.0)
+    metrics.count_request("rest", verb, address, 200, 0.0)
     labels = LABELS | {"verb": name, "subresource": subresource}
     assert registry.get_sample_value("apiserver_request_total", labels | {"code": "200"}) == 1
     assert registry.get_sample_value("apiserver_request_duration_seconds_count", labels) == 1
@@ -86,14 +86,14 @@ def test_verbs_are_those_of_upstreams_dashboards(verb: str, subresource: str, na
 @pytest.mark.parametrize(
     ("asked", "scope"),
     [
-        (Attributes("get", version="v1", resource="nodes", name="n"), "resource"),
-        (Attributes("create", version="v1", resource="pods", namespace="a"), "resource"),
-        (Attributes("list", version="v1", resource="pods", namespace="a"), "namespace"),
-        (Attributes("list", version="v1", resource="pods"), "cluster"),
+        (RequestAttributes("get", version="v1", resource="nodes", name="n"), "resource"),
+        (RequestAttributes("create", version="v1", resource="pods", namespace="a"), "resource"),
+        (RequestAttributes("list", version="v1", resource="pods", namespace="a"), "namespace"),
+        (RequestAttributes("list", version="v1", resource="pods"), "cluster"),
     ],
 )
-def test_scopes(asked: Attributes, scope: str) -> None:
-    assert address_of(asked) == ("", "v1", asked.resource, "", scope)
+def test_scopes(asked: RequestAttributes, scope: str) -> None:
+    assert resource_labels(asked) == ("", "v1", asked.resource, "", scope)
 
 
 @pytest.mark.parametrize(
@@ -101,8 +101,8 @@ def test_scopes(asked: Attributes, scope: str) -> None:
 )
 def test_a_request_is_in_each_bucket_that_is_not_too_small(seconds: float, first: str) -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
-    metrics.count("rest", "get", POD, 200, seconds)
+    metrics = RequestMetrics(registry)
+    metrics.count_request("rest", "get", POD, 200, seconds)
     name = "apiserver_request_duration_seconds"
     samples = [
         s for family in registry.collect() for s in family.samples if s.name == f"{name}_bucket"
@@ -118,12 +118,12 @@ def test_a_request_is_in_each_bucket_that_is_not_too_small(seconds: float, first
 
 def test_streams_are_counted_while_they_are_open() -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
-    watch = ("rest", Attributes("watch", version="v1", resource="pods", name="p"))
+    metrics = RequestMetrics(registry)
+    watch = ("rest", RequestAttributes("watch", version="v1", resource="pods", name="p"))
     for _ in range(2):
-        metrics.opened(*watch)
-    metrics.closed(*watch)
-    metrics.opened("grpc")
+        metrics.long_running_started(*watch)
+    metrics.long_running_ended(*watch)
+    metrics.long_running_started("grpc")
     name = "apiserver_longrunning_requests"
     assert registry.get_sample_value(name, LABELS | {"verb": "WATCH"}) == 1
     nothing = dict.fromkeys(LABELS, "") | {"component": "apiserver", "door": "grpc"}
@@ -133,8 +133,8 @@ def test_streams_are_counted_while_they_are_open() -> None:
 def test_levels_are_read_when_somebody_asks() -> None:
     async def run(w: World) -> None:
         registry = CollectorRegistry()
-        flight = Flight(Limits(), lambda _request: False)
-        registry.register(Levels(flight, w.registry.caches))
+        flight = InFlightLimiter(Limits(), lambda _request: False)
+        registry.register(GaugeCollector(flight, w.registry.caches))
         flight.reads.count, flight.writes.count = 3, 2
         for name in ("a", "b"):
             await w.create(kinds.CONFIG_MAP, "default", name=name)
@@ -153,11 +153,11 @@ def test_levels_are_read_when_somebody_asks() -> None:
 
 def test_an_exec_by_get_and_one_by_post_are_one_series() -> None:
     registry = CollectorRegistry()
-    metrics = Metrics(registry)
+    metrics = RequestMetrics(registry)
     for verb in ("get", "create"):
-        asked = Attributes(verb, "", "v1", "pods", "exec", "a", "p")
-        metrics.opened("rest", asked)
-        metrics.count("rest", verb, address_of(asked), 101, 0.1)
+        asked = RequestAttributes(verb, "", "v1", "pods", "exec", "a", "p")
+        metrics.long_running_started("rest", asked)
+        metrics.count_request("rest", verb, resource_labels(asked), 101, 0.1)
     lines = generate_latest(registry).decode().splitlines()
     counts = [line for line in lines if "CONNECT" in line and "_seconds" not in line]
     assert [line.split()[-1] for line in counts] == ["2.0", "2.0"]

@@ -20,8 +20,8 @@ from support.virtual_loop import VirtualClock, run
 from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SECRET
-from wherry.apiserver.encryption.config import Encryption
-from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file
+from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.apiserver.encryption.rewrite import count_stale_in_file, reencrypt_stale_objects
 from wherry.apiserver.encryption.store import TransformingStore
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
@@ -35,7 +35,9 @@ HIDDEN = b64encode(b"the password")
 
 
 @asynccontextmanager
-async def serving(store: Store, encryption: Encryption, **how: bool) -> AsyncIterator[LocalApi]:
+async def serving(
+    store: Store, encryption: EncryptionPolicy, **how: bool
+) -> AsyncIterator[LocalApi]:
     registry = Registry(
         TransformingStore(store, encryption, **how), clock=VirtualClock(), rng=Random(1)
     )
@@ -77,7 +79,7 @@ def test_files_that_are_refused(
     tmp_path: Path, providers: list[Any], resources: str, said: str
 ) -> None:
     with pytest.raises(ConfigError, match=said):
-        Encryption(write_config(tmp_path, *providers, resources=resources))
+        EncryptionPolicy(write_config(tmp_path, *providers, resources=resources))
 
 
 @pytest.mark.parametrize(
@@ -93,7 +95,10 @@ def test_files_that_are_refused(
 def test_which_keys_are_encrypted(tmp_path: Path, resources: str, listed: str, other: str) -> None:
     path = write_config(tmp_path, key("k"), resources=resources)
     path.write_text(path.read_text(), encoding="utf-8-sig", newline="\r\n")
-    wanted = [Encryption(path).wanted(f"/registry/{each}".encode()) for each in (listed, other)]
+    wanted = [
+        EncryptionPolicy(path).write_prefix(f"/registry/{each}".encode())
+        for each in (listed, other)
+    ]
     assert wanted == [b"k8s:enc:aesgcm:v1:k:", b""]
 
 
@@ -103,7 +108,7 @@ def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path
 
         def by(*providers: Any) -> Store:
             path = write_config(tmp_path, *providers) if providers else None
-            return TransformingStore(store, Encryption(path))
+            return TransformingStore(store, EncryptionPolicy(path))
 
         await by(key("k")).txn((), [Put(KEY, VALUE)])
         raw = await stored(store)
@@ -123,7 +128,7 @@ def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path
                 await stored(reader, at)
         with pytest.RaisesGroup(ConfigError, flatten_subgroups=True):
             await Registry(by(), clock=VirtualClock(), rng=Random(1)).run()
-        async with serving(store, Encryption(), skip_unreadable=True) as api:
+        async with serving(store, EncryptionPolicy(), skip_unreadable=True) as api:
             assert len((await api.list(SECRET)).items) == 1
 
     run(story())
@@ -132,7 +137,7 @@ def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path
 def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path: Path) -> None:
     async def story() -> None:
         store = MemoryStore(VirtualClock())
-        async with serving(store, Encryption()) as api:
+        async with serving(store, EncryptionPolicy()) as api:
             await api.create(SECRET, secret(), "a")
         old = key("old", provider="aescbc")
         for providers, prefix in (
@@ -140,7 +145,7 @@ def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path:
             ((key("new"), old), b"k8s:enc:aesgcm:v1:new:"),
             ((IDENTITY, key("new")), b'{"metadata"'),
         ):
-            async with serving(store, Encryption(write_config(tmp_path, *providers))) as api:
+            async with serving(store, EncryptionPolicy(write_config(tmp_path, *providers))) as api:
                 written = await api.update(SECRET, "s", await api.get(SECRET, "s", "a"), "a")
                 assert HIDDEN in written
                 assert (await stored(store)).startswith(prefix)
@@ -151,7 +156,7 @@ def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path:
 
 
 def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
-    encryption = Encryption(write_config(tmp_path, key("k"), IDENTITY, resources="*.*"))
+    encryption = EncryptionPolicy(write_config(tmp_path, key("k"), IDENTITY, resources="*.*"))
 
     async def story(w: World) -> None:
         await widgets.define(w)
@@ -161,7 +166,7 @@ def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
         await copy.txn((), [Put(kv.key, kv.value) for kv in everything.kvs])
         async with serving(copy, encryption) as api:
             await asyncio.sleep(1)  # the kind is served
-            assert await rewrite(copy, api, encryption) == everything.count
+            assert await reencrypt_stale_objects(copy, api, encryption) == everything.count
             again = orjson.loads(await api.get(widgets.V1, "a", "default"))
             assert again["metadata"]["generation"] == made["metadata"]["generation"]
 
@@ -169,27 +174,30 @@ def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
 
 
 def test_nothing_is_left_in_clear_on_any_disk_and_the_stores_start_again(tmp_path: Path) -> None:
-    encryption = Encryption(write_config(tmp_path, key("k"), IDENTITY))
+    encryption = EncryptionPolicy(write_config(tmp_path, key("k"), IDENTITY))
 
     async def story() -> None:
         world = StoreWorld(("m1", "m2", "m3"), Random(1), snapshot_count=3)
         world.start_all()
 
         def in_clear(name: str) -> int:
-            files = [world.disks[name].read(file) for file in world.disks[name].names()]
+            files = [world.disks[name].read(file) for file in world.disks[name].file_names()]
             counts = [data.count(HIDDEN) for data in files]
-            assert [stale_in_file(data, encryption).total() for data in files] == counts
+            assert [count_stale_in_file(data, encryption).total() for data in files] == counts
             return sum(counts)
 
         store = world.client("m1")
-        async with serving(world.client("m2"), Encryption()) as api:  # its session stays open
+        async with serving(world.client("m2"), EncryptionPolicy()) as api:  # its session stays open
             for name in ("s", "x" * 253, "deleted"):
                 await api.create(SECRET, secret(name), "a")
             with pytest.raises(ConfigError, match="still stored in clear: restart"):
-                await rewrite(store, api, encryption)
+                await reencrypt_stale_objects(store, api, encryption)
             await api.delete(SECRET, "deleted", "a")
         async with serving(store, encryption) as api:
-            assert [await rewrite(store, api, encryption) for _ in range(2)] == [2, 0]
+            assert [await reencrypt_stale_objects(store, api, encryption) for _ in range(2)] == [
+                2,
+                0,
+            ]
             await store.compact((await store.range(Range(KEY))).revision)
             for name in world.names:
                 assert in_clear(name)
@@ -216,7 +224,7 @@ def test_a_config_map_of_one_mebibyte_fits_whatever_it_holds(text: str | None) -
 
     async def story() -> None:
         store = MemoryStore(VirtualClock())
-        async with serving(store, Encryption()) as api:
+        async with serving(store, EncryptionPolicy()) as api:
             await api.create(
                 CONFIG_MAP, orjson.dumps({"metadata": {"name": "m"}, "data": data}), "a"
             )
@@ -233,7 +241,7 @@ def test_keys_of_every_aes_size_encrypt_and_a_read_of_keys_only_needs_no_value(
     provider = {"aesgcm": {"keys": [{"name": "k", "secret": b64encode(bytes(size)).decode()}]}}
 
     async def story() -> None:
-        encryption = Encryption(write_config(tmp_path, provider))
+        encryption = EncryptionPolicy(write_config(tmp_path, provider))
         store = TransformingStore(MemoryStore(VirtualClock()), encryption)
         await store.txn((), [Put(KEY, VALUE)])
         assert await stored(store) == VALUE
@@ -250,7 +258,7 @@ def test_a_large_secret_is_not_compressed() -> None:
 
     async def story() -> None:
         store = MemoryStore(VirtualClock())
-        await TransformingStore(store, Encryption()).txn((), [Put(KEY, value)])
+        await TransformingStore(store, EncryptionPolicy()).txn((), [Put(KEY, value)])
         assert len(await stored(store)) == len(value)
 
     run(story())

@@ -6,10 +6,10 @@ import pytest
 
 from wherry.api import kinds
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.registry.essential import is_essential
-from wherry.apiserver.rest.health import health
+from wherry.apiserver.registry.essential import is_allowed_when_store_full
+from wherry.apiserver.rest.health import health_response
 from wherry.apiserver.verbs import ApiRequest
-from wherry.http.message import Query
+from wherry.http.message import QueryParameters
 from wherry.kinds.catalogue import BUILT_IN
 
 
@@ -38,11 +38,17 @@ WRITES = {
 
 @pytest.mark.parametrize(("kind", "part", "old", "new", "want"), WRITES.values(), ids=WRITES)
 def test_essential(kind: kinds.Kind, part: str, old: bytes, new: bytes | None, want: bool) -> None:
-    assert is_essential(ApiRequest("update", BUILT_IN[kind], "n", "a", part), old, new) is want
+    assert (
+        is_allowed_when_store_full(ApiRequest("update", BUILT_IN[kind], "n", "a", part), old, new)
+        is want
+    )
 
 
 def test_readyz_passes_and_shows_the_cause() -> None:
-    ready = health("readyz", {"ping": ""}, Query(""), "the disk is full")
+    ready = health_response("readyz", {"ping": ""}, QueryParameters(""), "the disk is full")
     assert ready.status == 200
     assert ready.body == b"[+]ping ok\nwarn: the disk is full\nreadyz check passed\n"
-    assert health("livez", {"ping": ""}, Query(""), "the disk is full").body == b"ok"
+    assert (
+        health_response("livez", {"ping": ""}, QueryParameters(""), "the disk is full").body
+        == b"ok"
+    )

@@ -3,12 +3,12 @@
 import pytest
 
 from wherry.api.kinds import EVENT
-from wherry.apiserver.cache.storage import Codec
+from wherry.apiserver.cache.storage import EntryCodec
 from wherry.kinds.catalogue import BUILT_IN
 
 
 @pytest.mark.parametrize(("source", "found"), [(b'{"component":"old"}', "old"), (b"{}", "new")])
 def test_an_event_without_a_source_is_found_by_its_reporter(source: bytes, found: str) -> None:
-    codec = Codec(BUILT_IN[EVENT])
+    codec = EntryCodec(BUILT_IN[EVENT])
     value = b'{"metadata":{"name":"e"},"reportingComponent":"new","source":%b}' % source
-    assert codec.field("source")(codec.entry(b"k", value, 1).index) == found
+    assert codec.field_reader("source")(codec.decode_entry(b"k", value, 1).index) == found

@@ -16,9 +16,9 @@ from wherry.api.errors import NotFoundError
 from wherry.apiserver.bodies.decode import decode_body
 from wherry.apiserver.bodies.protobuf.encode import encode as encode_answer
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import Codec
+from wherry.apiserver.cache.storage import EntryCodec
 from wherry.apiserver.cache.storage import encode as encode_stored
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, WatchOptions
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.kinds.catalogue import normalize
@@ -31,8 +31,8 @@ TYPED = [each for each in SAMPLES if not each["apiVersion"].startswith("wherry.i
 NOT_WRITTEN = {kinds.BINDING, kinds.COMPONENT_STATUS}
 
 
-def verbs(w: World) -> Versions:
-    return Versions(w.registry, clock=w.clock)
+def verbs(w: World) -> VersionConvertingVerbs:
+    return VersionConvertingVerbs(w.registry, clock=w.clock)
 
 
 def where(resource: Resource) -> str:
@@ -183,9 +183,11 @@ def test_documented_field_selectors(
 ) -> None:
     sample = next(each for each in SAMPLES if each["kind"] == kind)
     resource = row_of(sample)
-    codec = Codec(resource)
+    codec = EntryCodec(resource)
     stored = copy_of(sample) | {"status": status}
     stored["metadata"]["namespace"] = where(resource)
-    entry = codec.entry(resource.key(where(resource), "sample"), encode_stored(stored), 7)
+    entry = codec.decode_entry(
+        resource.storage_key(where(resource), "sample"), encode_stored(stored), 7
+    )
     assert Selection(codec, where(resource), "", selected).matches(entry)
     assert not Selection(codec, where(resource), "", others).matches(entry)

@@ -9,44 +9,51 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import TooManyRequestsError
 from wherry.api.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.flowcontrol.schemas import Flow, Schemas
-from wherry.apiserver.flowcontrol.seats import Seats
-from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
+from wherry.apiserver.flowcontrol.schemas import Flow, FlowClassifier
+from wherry.apiserver.flowcontrol.seats import SeatAllocator
+from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 from wherry.kinds.flow_defaults import LEVELS, SCHEMAS
 
 ANN = User("ann", ("system:authenticated",))
 NODE = User("system:node:n", ("system:nodes",))
-PODS = Attributes("list", resource="pods", namespace="a")
-LEASE = Attributes("update", "coordination.k8s.io", "v1", "leases", namespace="a")
+PODS = RequestAttributes("list", resource="pods", namespace="a")
+LEASE = RequestAttributes("update", "coordination.k8s.io", "v1", "leases", namespace="a")
 
 
 @pytest.mark.parametrize(
     ("user", "asked", "level", "distinguisher"),
     [
         (User("root", ("system:masters",)), PODS, "exempt", ""),
-        (ANONYMOUS, Attributes("get", path="/readyz/etcd"), "exempt", ""),
-        (ANN, Attributes("get", path="/readyzz"), "global-default", "ann"),
+        (ANONYMOUS, RequestAttributes("get", path="/readyz/etcd"), "exempt", ""),
+        (ANN, RequestAttributes("get", path="/readyzz"), "global-default", "ann"),
         (ANN, LEASE, "global-default", "ann"),
         (User("system:kube-scheduler"), LEASE, "leader-election", "system:kube-scheduler"),
         (User("system:serviceaccount:kube-system:x"), PODS, "workload-high", "a"),
         (User("x", ("system:serviceaccounts",)), PODS, "workload-low", "x"),
         (NODE, LEASE, "node-high", NODE.name),
-        (NODE, Attributes("patch", resource="nodes", subresource="status"), "node-high", NODE.name),
+        (
+            NODE,
+            RequestAttributes("patch", resource="nodes", subresource="status"),
+            "node-high",
+            NODE.name,
+        ),
         (NODE, PODS, "system", NODE.name),
         (User("no-groups"), PODS, "catch-all", "no-groups"),
     ],
 )
-def test_the_default_flows(user: User, asked: Attributes, level: str, distinguisher: str) -> None:
-    flow = Schemas(SCHEMAS, LEVELS).classify(user, asked)
+def test_the_default_flows(
+    user: User, asked: RequestAttributes, level: str, distinguisher: str
+) -> None:
+    flow = FlowClassifier(SCHEMAS, LEVELS).classify(user, asked)
     assert (flow.level, flow.distinguisher) == (level, distinguisher)
 
 
-def fill(seats: Seats[Any], level: str) -> int:
-    return sum(seats.take(Flow(level, "", "")) for _ in range(1000))
+def fill(seats: SeatAllocator[Any], level: str) -> int:
+    return sum(seats.try_acquire(Flow(level, "", "")) for _ in range(1000))
 
 
 def test_a_flood_borrows_idle_seats_and_leaves_every_level_its_own() -> None:
-    seats = Seats[str](600)
+    seats = SeatAllocator[str](600)
     seats.configure(LEVELS)
     levels = ("global-default", "leader-election", "node-high", "exempt")
     assert [fill(seats, level) for level in levels] == [49 + 317, 25, 98, 1000]
@@ -54,7 +61,7 @@ def test_a_flood_borrows_idle_seats_and_leaves_every_level_its_own() -> None:
 
 
 def test_flows_take_turns_also_after_their_level_is_deleted() -> None:
-    seats = Seats[str](1)
+    seats = SeatAllocator[str](1)
     seats.configure({"one": LEVELS["global-default"]})
     loud, quiet = Flow("one", "", "loud"), Flow("one", "", "quiet")
     assert fill(seats, "one") == 1
@@ -71,18 +78,20 @@ def test_flows_take_turns_also_after_their_level_is_deleted() -> None:
 def test_no_seat_is_lost_to_a_request_that_gives_up() -> None:
     async def story(w: World) -> None:
         flows = FlowControl(w.registry, seats=1, wait_s=15, clock=w.clock)
-        seats = [await flows.enter(ANN, PODS) for _ in range(2)]  # one is borrowed
+        seats = [await flows.acquire_seat(ANN, PODS) for _ in range(2)]  # one is borrowed
         with pytest.raises(TooManyRequestsError, match="global-default"):
-            await flows.enter(ANN, PODS)
+            await flows.acquire_seat(ANN, PODS)
         async with asyncio.TaskGroup() as tasks:
-            waits, seated, last = (tasks.create_task(flows.enter(ANN, PODS)) for _ in range(3))
+            waits, seated, last = (
+                tasks.create_task(flows.acquire_seat(ANN, PODS)) for _ in range(3)
+            )
             await asyncio.sleep(1)
             waits.cancel()
             await asyncio.sleep(1)
-            flows.leave(seats.pop())
+            flows.release_seat(seats.pop())
             seated.cancel()
         for seat in (*seats, last.result()):
-            flows.leave(seat)
+            flows.release_seat(seat)
         executing, waiting, _, rejected = flows.collect()
         assert {sample.value for sample in (*executing.samples, *waiting.samples)} == {0}
         assert [(each.labels["reason"], each.value) for each in rejected.samples] == [
@@ -99,7 +108,7 @@ def test_defaults_come_back_and_a_schema_counts_once_its_level_exists() -> None:
         async def state() -> tuple[str, str]:
             await asyncio.sleep(6)
             (condition,) = (await w.get(FLOW_SCHEMA, "a-mine"))["status"]["conditions"]
-            return (await flows.enter(ANN, PODS)).level, condition["status"]
+            return (await flows.acquire_seat(ANN, PODS)).level, condition["status"]
 
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(flows.run())
@@ -114,7 +123,7 @@ def test_defaults_come_back_and_a_schema_counts_once_its_level_exists() -> None:
                 await w.get(FLOW_SCHEMA, "a-mine"),
                 await w.get(PRIORITY_LEVEL_CONFIGURATION, "mine"),
             )
-            told = flows.headers(await flows.enter(ANN, PODS))
+            told = flows.response_headers(await flows.acquire_seat(ANN, PODS))
             assert [uid for _, uid in told] == [obj["metadata"]["uid"] for obj in objects]
             running.cancel()
 

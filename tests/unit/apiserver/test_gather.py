@@ -2,28 +2,30 @@
 
 import pytest
 
-from wherry.apiserver.grpc.gather import GATHER_S, Gatherer
+from wherry.apiserver.grpc.gather import GATHER_S, WatchBatchPolicy
 
 
-def waits(gatherer: Gatherer, messages: int, *, apart_s: float, now: float = 0) -> list[bool]:
+def waits(
+    gatherer: WatchBatchPolicy, messages: int, *, apart_s: float, now: float = 0
+) -> list[bool]:
     waited = []
     for _ in range(messages):
-        waited.append(gatherer.waits_after(1, now))
+        waited.append(gatherer.should_wait_after_send(1, now))
         now += GATHER_S if waited[-1] else apart_s
     return waited
 
 
 @pytest.mark.parametrize(("events", "expected"), [(1, False), (3, False), (4, True)])
 def test_a_watch_waits_after_a_burst(events: int, expected: bool) -> None:
-    assert Gatherer().waits_after(events, 0) is expected
+    assert WatchBatchPolicy().should_wait_after_send(events, 0) is expected
 
 
 def test_a_watch_with_few_events_never_waits() -> None:
-    assert not any(waits(Gatherer(), 1000, apart_s=0.025))
+    assert not any(waits(WatchBatchPolicy(), 1000, apart_s=0.025))
 
 
 def test_a_long_row_of_messages_is_slowed_until_a_pause() -> None:
-    gatherer = Gatherer()
+    gatherer = WatchBatchPolicy()
     waited = waits(gatherer, 1000, apart_s=0.0013)
     assert not any(waited[:20])
     assert all(waited[25:])

@@ -24,13 +24,13 @@ from wherry.api.errors import (
 )
 from wherry.api.history import Change
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, SECRET, Kind
-from wherry.apiserver.encryption.config import Encryption
-from wherry.apiserver.history.block import Block, unpack
-from wherry.apiserver.history.database import FILE_NAME, Database
+from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.apiserver.history.block import VersionBlock, unpack_block
+from wherry.apiserver.history.database import FILE_NAME, HistoryDatabase
 from wherry.apiserver.history.flags import HistoryFlags
-from wherry.apiserver.history.keys import place_of
-from wherry.apiserver.history.past import Past, Window
-from wherry.apiserver.history.recorder import Recorder
+from wherry.apiserver.history.keys import locate_key
+from wherry.apiserver.history.past import HistoryReader, HistoryWindow
+from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
@@ -65,8 +65,8 @@ class Clock:
 class Master:
     """Writes as `alice`, one second apart."""
 
-    recorder: Recorder
-    past: Past
+    recorder: HistoryRecorder
+    past: HistoryReader
 
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
@@ -86,10 +86,10 @@ class Master:
         keys: Path | None = None,
     ) -> AsyncIterator[None]:
         flags = HistoryFlags(history_max_age=age_s, history_max_bytes=most_bytes)
-        self.recorder = Recorder(
-            self.store, Database(directory), Encryption(keys), flags, self.clock
+        self.recorder = HistoryRecorder(
+            self.store, HistoryDatabase(directory), EncryptionPolicy(keys), flags, self.clock
         )
-        self.past = Past(self.recorder, self.registry)
+        self.past = HistoryReader(self.recorder, self.registry)
         async with asyncio.TaskGroup() as tasks:
             task = tasks.create_task(self.recorder.run())
             try:
@@ -101,7 +101,7 @@ class Master:
     async def round(self) -> float:
         """Record everything, and return the time."""
         self.clock.wait(1)
-        await self.registry.feed.wait_for(self.store.state.revision, None)
+        await self.registry.feed.wait_for_revision(self.store.state.revision, None)
         await self.recorder.catch_up(120)
         self.clock.wait(1)
         return self.clock.now() - 1
@@ -118,7 +118,7 @@ class Master:
         await self.api.create(NAMESPACE, orjson.dumps({"metadata": {"name": name}}))
 
     async def at(self, time: float, namespace: str = "default", limit: int = 0) -> dict[str, str]:
-        moment, token, found = await self.past.at(round(time * 1e6)), "", {}
+        moment, token, found = await self.past.snapshot_at(round(time * 1e6)), "", {}
         while True:
             request = ApiRequest("list", BUILT_IN[CONFIG_MAP], namespace)
             page = await moment.list(request, ListOptions(limit=limit, continue_token=token))
@@ -134,13 +134,15 @@ class Master:
     ) -> list[Change]:
         request, token, found = ApiRequest("get", BUILT_IN[kind], namespace, name), "", []
         while True:
-            page = await self.past.changes(request, Window(limit=limit, continue_token=token))
+            page = await self.past.object_changes(
+                request, HistoryWindow(limit=limit, continue_token=token)
+            )
             found += page.items
             if not (token := page.continue_token):
                 return found
 
     async def compact(self) -> None:
-        await self.registry.feed.wait_for(self.store.state.revision, None)
+        await self.registry.feed.wait_for_revision(self.store.state.revision, None)
         await self.store.compact(self.store.state.revision)
 
 
@@ -168,9 +170,9 @@ def in_a_loop(test: Callable[..., Any]) -> Callable[..., None]:
     return run
 
 
-def blocks(directory: Path) -> Iterator[Block]:
+def blocks(directory: Path) -> Iterator[VersionBlock]:
     with contextlib.closing(sqlite3.connect(directory / FILE_NAME)) as connection:
-        yield from map(Block._make, connection.execute("SELECT * FROM blocks").fetchall())
+        yield from map(VersionBlock._make, connection.execute("SELECT * FROM blocks").fetchall())
 
 
 def noise(rng: random.Random, size: int) -> str:
@@ -196,7 +198,7 @@ def noise(rng: random.Random, size: int) -> str:
     ],
 )
 def test_which_keys_are_recorded(path: str, expected: tuple[str, str, str] | None) -> None:
-    place = place_of(path.encode())
+    place = locate_key(path.encode())
     assert (place and place[1:]) == expected
 
 
@@ -229,7 +231,7 @@ async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: in
             if life % 2:
                 await m.compact()
         async with m.recording(tmp_path, most_bytes=most_bytes):
-            span, read = await m.past.span(), 0
+            span, read = await m.past.recorded_span(), 0
             since = max(span.since, span.trimmed["default"])
             assert since > states[0][0]
             assert span.gaps
@@ -261,7 +263,7 @@ async def test_a_namespace_that_fills_the_history_loses_only_its_own() -> None:
         assert len(await m.changes("settings")) == 61
         with pytest.raises(ExpiredError, match="that of namespace loud begins at"):
             await m.at(then, "loud")
-        span = await m.past.span()
+        span = await m.past.recorded_span()
         assert list(span.trimmed) == ["loud"]
         assert set(await m.at(span.trimmed["loud"], "loud")) == {"kept", "large"}
 
@@ -278,7 +280,7 @@ async def test_without_a_large_namespace_the_oldest_changes_of_all_go() -> None:
             for name in names:
                 await m.put("a", noise(rng, 2000), name)
             await m.round()
-        span = await m.past.span()
+        span = await m.past.recorded_span()
         assert (span.since > then, span.trimmed, span.problem) == (True, {}, "")
 
 
@@ -334,7 +336,7 @@ async def test_the_file_has_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> 
             assert last["metadata"]["annotations"]["team"] == "blue"
             with pytest.raises(MethodNotAllowedError, match="not recorded"):
                 await m.changes("hunter2", kind=LEASE)
-    kept = repr([unpack(Encryption(), block) for block in blocks(tmp_path)]).encode()
+    kept = repr([unpack_block(EncryptionPolicy(), block) for block in blocks(tmp_path)]).encode()
     kept += (tmp_path / FILE_NAME).read_bytes()
     assert b"password" in kept
     assert b"hunter2" not in kept
@@ -352,12 +354,12 @@ async def test_a_namespace_made_again_inherits_nothing(tmp_path: Path, *, in_a_g
             then = await m.round()
         for old in (b"configmaps/team/gone", b"configmaps/team/both", b"namespaces/team"):
             await m.store.txn((), [DeleteRange(b"/registry/" + old)])
-        await m.registry.feed.wait_for(m.store.state.revision, None)
+        await m.registry.feed.wait_for_revision(m.store.state.revision, None)
         await m.namespace("team")
         await m.put("both", "ours", "team")
         if in_a_gap:
             await m.compact()
-        assert await m.registry.feed.wait_for(m.store.state.revision, None)
+        assert await m.registry.feed.wait_for_revision(m.store.state.revision, None)
         async with m.recording(tmp_path):
             assert await m.at(then, "team") == {}
             assert await m.at(m.clock.now(), "team") == {"both": "ours"}
@@ -366,7 +368,9 @@ async def test_a_namespace_made_again_inherits_nothing(tmp_path: Path, *, in_a_g
             assert b"theirs" not in bytes(only.object)
             assert not only.fields
             for namespace in ("team", ""):
-                page = await m.past.timeline(namespace, Window(), lambda p: p.namespace == "team")
+                page = await m.past.timeline(
+                    namespace, HistoryWindow(), lambda p: p.namespace == "team"
+                )
                 assert [change.name for change in page.items] == ["both"]
             assert await m.at(then, "") == {"gone": "theirs", "both": "theirs"}
 
@@ -376,10 +380,10 @@ async def test_a_namespace_that_is_not_recorded_yet_inherits_nothing(tmp_path: P
     async with master() as m, m.recording(tmp_path):
         await m.put("a", "theirs")
         then = await m.round()
-        async with m.recorder.database.turn():  # holds the recorder up
+        async with m.recorder.database.recorder_lock():  # holds the recorder up
             await m.store.txn((), [DeleteRange(b"/registry/namespaces/default")])
             await m.namespace("default")
-            await m.registry.feed.wait_for(m.store.state.revision, None)
+            await m.registry.feed.wait_for_revision(m.store.state.revision, None)
             assert await m.at(then) == {}
 
 
@@ -393,7 +397,7 @@ async def test_old_changes_go_and_an_unchanged_object_stays(tmp_path: Path) -> N
         await m.round()
         m.clock.wait(2 * DAY_S)
         now = await m.round()
-        assert now - DAY_S - 200 < (await m.past.span()).since <= now - DAY_S
+        assert now - DAY_S - 200 < (await m.past.recorded_span()).since <= now - DAY_S
         assert await m.at(now - DAY_S) == {"kept": "2"}
         assert (len(await m.changes("kept")), await m.changes("gone")) == (1, [])
         with pytest.raises(ExpiredError):
@@ -406,7 +410,7 @@ async def test_objects_that_exceed_the_bound_are_reported(tmp_path: Path) -> Non
     async with master() as m:
         await m.put("large", noise(random.Random(1), 400_000))
         async with m.recording(tmp_path, most_bytes=100_000):
-            assert "exceed --history-max-bytes" in (await m.past.span()).problem
+            assert "exceed --history-max-bytes" in (await m.past.recorded_span()).problem
             with pytest.raises(ServiceUnavailableError, match="--history-max-bytes"):
                 await m.at(m.clock.now())
             assert (tmp_path / FILE_NAME).stat().st_size < 100_000
@@ -435,7 +439,9 @@ async def test_a_wrong_clock_costs_no_history(tmp_path: Path) -> None:
             await m.round()
             assert await m.at(await m.round()) == {"a": "2", "b": "1"}
             assert await m.at(first) == {"a": "1"}
-            assert ["set back" in gap.reason for gap in (await m.past.span()).gaps] == [True]
+            assert ["set back" in gap.reason for gap in (await m.past.recorded_span()).gaps] == [
+                True
+            ]
 
 
 @pytest.mark.parametrize("writes", [0, 10], ids=["lower", "overtaken"])
@@ -451,7 +457,7 @@ async def test_another_store_begins_a_gap(tmp_path: Path, writes: int) -> None:
         for number in range(writes):
             await m.namespace(f"n{number}")
         async with m.recording(tmp_path):
-            assert [g.reason for g in (await m.past.span()).gaps] == [
+            assert [g.reason for g in (await m.past.recorded_span()).gaps] == [
                 "the store was restored or replaced"
             ]
             assert await m.at(then, "") == {"a": "old", "b": "old"}
@@ -507,7 +513,7 @@ async def test_a_directory_that_cannot_be_used_is_waited_for(tmp_path: Path) -> 
         await m.put("a", "2")
         await m.round()
         assert await m.at(then) == {"a": "1"}
-        assert not (await m.past.span()).gaps
+        assert not (await m.past.recorded_span()).gaps
 
 
 @in_a_loop
@@ -518,7 +524,7 @@ async def test_blocks_follow_the_encryption_configuration(tmp_path: Path) -> Non
         return write_config(tmp_path, *providers, resources="configmaps")
 
     def stale(keys: Path) -> int:
-        found = check_files(tmp_path, tmp_path, Encryption(keys), print, delete=False)
+        found = check_files(tmp_path, tmp_path, EncryptionPolicy(keys), print, delete=False)
         return sum(counts.total() for path, counts in found if path.endswith(FILE_NAME))
 
     async with master() as m:
@@ -549,7 +555,9 @@ async def test_a_round_without_changes_does_not_write_the_file(tmp_path: Path) -
         before = (tmp_path / FILE_NAME).read_bytes()
         await m.api.create(LEASE, b'{"metadata":{"name":"a"}}', "default")
         flags = HistoryFlags(history_max_age=DAY_S, history_max_bytes=1 << 30)
-        recorder = Recorder(m.store, Database(tmp_path), Encryption(), flags, m.clock)
+        recorder = HistoryRecorder(
+            m.store, HistoryDatabase(tmp_path), EncryptionPolicy(), flags, m.clock
+        )
         for wait_s, same in ((5, True), (60, False)):
             m.clock.wait(wait_s)
             await recorder._try_round(asked=False)  # as the timer does

@@ -97,7 +97,7 @@ def test_what_an_earlier_release_stored_can_still_be_changed():
         for name, change, _ in LATER:
             old, row = made(name, change), row_of(SAMPLES[name])
             namespace = old["metadata"]["namespace"] = "default" if row.kind.namespaced else ""
-            await w.store.txn((), [Put(row.key(namespace, "sample"), encode(old))])
+            await w.store.txn((), [Put(row.storage_key(namespace, "sample"), encode(old))])
             await w.api.patch(row.kind, "sample", b'{"metadata":{"labels":{"a":"b"}}}', namespace)
             assert (await w.get(row.kind, "sample", namespace))["metadata"]["labels"]["a"] == "b"
 
@@ -173,13 +173,13 @@ def test_a_class_of_attributes_that_is_in_effect_cannot_be_unset():
 )  # fmt: skip
 def test_the_phase_of_a_volume_is_dated(was, status, expected):
     new = {"status": dict(status)}
-    row_of(SAMPLES["PersistentVolume"]).strategy.date(new, was and {"status": was}, NOW)
+    row_of(SAMPLES["PersistentVolume"]).strategy.set_timestamps(new, was and {"status": was}, NOW)
     assert new["status"].get("lastPhaseTransitionTime") == expected
 
 
 def test_only_new_taints_of_devices_are_dated():
     old, new = device(taints=[{"key": "a"}]), device(taints=[{"key": "a"}, {"key": "b"}])
-    row_of(SAMPLES["ResourceSlice"]).strategy.date(new, old, NOW)
+    row_of(SAMPLES["ResourceSlice"]).strategy.set_timestamps(new, old, NOW)
     assert new == device(taints=[{"key": "a"}, {"key": "b", "timeAdded": NOW}])
 
 

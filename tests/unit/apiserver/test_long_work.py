@@ -16,10 +16,10 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
-from wherry.apiserver.audit.event import Record
-from wherry.apiserver.filters import Filters
-from wherry.apiserver.long_work import computed
-from wherry.apiserver.verbs import ApiRequest, Attributes, User
+from wherry.apiserver.audit.event import AuditRecord
+from wherry.apiserver.filters import RequestFilters
+from wherry.apiserver.long_work import offload_if_long
+from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -142,19 +142,21 @@ def test_a_refused_apply_names_a_hundred_conflicts_and_counts_the_rest() -> None
 @pytest.mark.parametrize(
     "urgent",
     [
-        Attributes("update", "coordination.k8s.io", "v1", "leases", name="a"),
-        Attributes("patch", "", "v1", "nodes", name="a", subresource="status"),
+        RequestAttributes("update", "coordination.k8s.io", "v1", "leases", name="a"),
+        RequestAttributes("patch", "", "v1", "nodes", name="a", subresource="status"),
     ],
 )
-def test_leases_and_heartbeats_begin_before_a_crowd(urgent: Attributes) -> None:
-    filters, begun = Filters(OpenGate()), list[Attributes]()
+def test_leases_and_heartbeats_begin_before_a_crowd(urgent: RequestAttributes) -> None:
+    filters, begun = RequestFilters(OpenGate()), list[RequestAttributes]()
 
-    async def enter(asked: Attributes) -> None:
-        await filters.enter(Record(asked), User("a", ()), (), None)
+    async def enter(asked: RequestAttributes) -> None:
+        await filters.begin_request(AuditRecord(asked), User("a", ()), (), None)
         begun.append(asked)
 
     async def main() -> None:
-        crowd = [Attributes("create", "", "v1", "pods", namespace=str(n)) for n in range(200)]
+        crowd = [
+            RequestAttributes("create", "", "v1", "pods", namespace=str(n)) for n in range(200)
+        ]
         tasks = [asyncio.ensure_future(enter(asked)) for asked in (*crowd, urgent)]
         await asyncio.sleep(0)
         tasks[100].cancel()
@@ -194,10 +196,10 @@ def test_large_requests_of_one_namespace_leave_a_thread_to_the_others() -> None:
         release.wait(180)
 
     async def request(namespace: str, work: Any) -> Any:
-        await Filters(OpenGate()).enter(
-            Record(Attributes("create", namespace=namespace)), ADMIN, (), None
+        await RequestFilters(OpenGate()).begin_request(
+            AuditRecord(RequestAttributes("create", namespace=namespace)), ADMIN, (), None
         )
-        return await computed(work)
+        return await offload_if_long(work)
 
     async def main() -> None:
         crowd = [asyncio.create_task(request("ann", blocked)) for _ in range(12)]

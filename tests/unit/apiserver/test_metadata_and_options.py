@@ -7,13 +7,13 @@ from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ConflictError, InvalidError
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import Codec
+from wherry.apiserver.cache.storage import EntryCodec
 from wherry.apiserver.registry import deletion
-from wherry.apiserver.registry.read import decode_token
-from wherry.apiserver.rest.objects import Objects
-from wherry.apiserver.rest.query import watch_options
+from wherry.apiserver.registry.read import decode_continue_token
+from wherry.apiserver.rest.objects import ResourceHandler
+from wherry.apiserver.rest.query import parse_watch_options
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions
-from wherry.http.message import Peer, Query, Request
+from wherry.http.message import QueryParameters, RemoteClient, Request
 from wherry.kinds.catalogue import BUILT_IN
 
 SPEC = {"containers": [{"name": "c", "image": "i"}]}
@@ -55,7 +55,7 @@ def test_the_preconditions_of_a_namespace_fail_in_other_words():
 
 
 def deleted(kind, old, propagation="Orphan"):
-    return deletion.decide(kind, old, DeleteOptions(propagation=propagation), now=9).object
+    return deletion.decide_deletion(kind, old, DeleteOptions(propagation=propagation), now=9).object
 
 
 def test_a_definition_is_marked_without_grace_generation_and_propagation():
@@ -75,9 +75,9 @@ def test_a_cascading_deletion_that_has_to_wait_is_accepted():
     async def story(w):
         await w.create(kinds.NAMESPACE, "", name="n")
         request = ApiRequest("delete", BUILT_IN[kinds.NAMESPACE], name="n", user=ADMIN)
-        http = Request("DELETE", "/", {}, [], b"", Peer())
-        objects = Objects(w.registry, w.clock, None, lambda: None)
-        reply = await objects.perform(request, http, Query("orphanDependents=false"))
+        http = Request("DELETE", "/", {}, [], b"", RemoteClient())
+        objects = ResourceHandler(w.registry, w.clock, None, lambda: None)
+        reply = await objects.perform(request, http, QueryParameters("orphanDependents=false"))
         assert reply.status == 202
         assert orjson.loads(reply.body)["metadata"]["finalizers"] == ["foregroundDeletion"]
 
@@ -103,24 +103,27 @@ def test_the_largest_generation_does_not_overflow():
     ids=lambda value: getattr(value, "kind", None),
 )
 def test_field_selectors(kind, selector, selected):
-    codec = Codec(BUILT_IN[kind])
+    codec = EntryCodec(BUILT_IN[kind])
     stored = b'{"metadata":{},"spec":{"nodeName":"n"},"status":{"podIPs":[{"ip":"10.0.0.1"}]}}'
     if selected is None:
         with pytest.raises(BadRequestError, match="field label not supported: metadata"):
             Selection(codec, "", "", selector)
     else:
-        assert Selection(codec, "", "", selector).matches(codec.entry(b"k", stored, 1)) is selected
+        assert (
+            Selection(codec, "", "", selector).matches(codec.decode_entry(b"k", stored, 1))
+            is selected
+        )
 
 
 def test_a_watch_checks_the_options_of_a_list():
     with pytest.raises(BadRequestError, match="strconv"):
-        watch_options(Query("limit=x"))
+        parse_watch_options(QueryParameters("limit=x"))
     with pytest.raises(InvalidError, match="forbidden when continue is provided"):
-        watch_options(Query("continue=x"))
-    assert watch_options(Query("continue=x&resourceVersion=5")).revision == "5"
+        parse_watch_options(QueryParameters("continue=x"))
+    assert parse_watch_options(QueryParameters("continue=x&resourceVersion=5")).revision == "5"
 
 
 @pytest.mark.parametrize(("token", "at"), [("x", 0), ("abcde", 4), ("ab!d", 2), ("abc=", 3)])
 def test_a_continue_token_that_is_not_base64(token, at):
     with pytest.raises(BadRequestError, match=f"illegal base64 data at input byte {at}$"):
-        decode_token(token)
+        decode_continue_token(token)

@@ -86,7 +86,7 @@ def test_a_pod_with_a_grace_period_of_ages_can_be_deleted():
 def test_a_request_keeps_few_warnings():
     request = ApiRequest("create", BUILT_IN[kinds.POD])
     for number in range(5000):
-        request.advise(f"warning {number}")
+        request.add_advisory_warning(f"warning {number}")
     assert len(request.warnings) == 200
 
 

@@ -8,7 +8,7 @@ import pytest
 from support.apiserver.oidc_provider import Provider
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.authentication.oidc import Oidc, fetch
+from wherry.apiserver.access.authentication.oidc import OidcVerifier, fetch_https
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.serving.access_flags import AccessFlags, oidc_config
 
@@ -22,7 +22,7 @@ def config(**flags):
     return oidc_config(AccessFlags(**{f"oidc_{name}": value for name, value in flags.items()}))
 
 
-async def said(oidc: Oidc, token: str) -> str:
+async def said(oidc: OidcVerifier, token: str) -> str:
     try:
         user = await oidc.authenticate(token)
     except InvalidTokenError as error:
@@ -56,7 +56,7 @@ async def said(oidc: Oidc, token: str) -> str:
 )
 def test_tokens(flags, claims, begins: str) -> None:
     async def main() -> None:
-        oidc = Oidc(config(**flags), PROVIDER.fetch, VirtualClock())
+        oidc = OidcVerifier(config(**flags), PROVIDER.fetch, VirtualClock())
         assert (await said(oidc, PROVIDER.token(**claims))).startswith(begins)
 
     run(main())
@@ -65,7 +65,7 @@ def test_tokens(flags, claims, begins: str) -> None:
 def test_keys_follow_the_provider_and_outlast_its_failure() -> None:
     async def main() -> None:
         provider = Provider()
-        oidc = Oidc(config(username_prefix="-"), provider.fetch, VirtualClock())
+        oidc = OidcVerifier(config(username_prefix="-"), provider.fetch, VirtualClock())
         old, ann = provider.token(), "ann system:authenticated"
         provider.down = True
         answers = await asyncio.gather(*(said(oidc, old) for _ in range(5)))
@@ -96,7 +96,7 @@ def test_documents_that_make_no_sense(document: bytes) -> None:
 
     async def main() -> None:
         assert "not initialized" in await said(
-            Oidc(config(), fetch, VirtualClock()), PROVIDER.token()
+            OidcVerifier(config(), fetch, VirtualClock()), PROVIDER.token()
         )
 
     run(main())
@@ -125,4 +125,4 @@ def test_an_issuer_without_a_port_is_asked_at_443(monkeypatch, host: str, port: 
     monkeypatch.setattr(asyncio, "open_connection", refuse)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with pytest.raises(ConnectionRefusedError, match=f"id.invalid {port}"):
-        asyncio.run(fetch(context, f"https://{host}/keys"))
+        asyncio.run(fetch_https(context, f"https://{host}/keys"))

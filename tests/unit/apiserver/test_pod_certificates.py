@@ -15,7 +15,7 @@ from support.apiserver.mesh_identity import create_pod, running
 from support.apiserver.registry_world import ADMIN, in_world
 from support.controllers.default_rights import user_named
 from wherry.addons.mesh.identity.root import create_root
-from wherry.addons.mesh.identity.signer import answer
+from wherry.addons.mesh.identity.signer import sign_or_deny_request
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.kinds import CLUSTER_TRUST_BUNDLE as BUNDLE
@@ -23,9 +23,9 @@ from wherry.api.kinds import POD_CERTIFICATE_REQUEST as REQUEST
 from wherry.api.objects import Decoder
 from wherry.api.objects.certificate import CertificateRequest
 from wherry.apiserver import refusal
-from wherry.apiserver.access.gate import selected
+from wherry.apiserver.access.gate import with_field_selector
 from wherry.apiserver.registry.local_api import LocalApi
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.controllers.caches import SharedInformers
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.pod import create_request
@@ -89,11 +89,11 @@ def test_a_node_asks_only_for_its_own_pods_as_they_are():
         await w.objects(REQUEST)
 
         def may(node, verb, name="", subresource="", fields=""):
-            asked = Attributes(
+            asked = RequestAttributes(
                 verb, REQUEST.group, "", REQUEST.plural, subresource, "default", name
             )
             user = user_named(f"system:node:{node}")
-            return w.registry.authorizer.decide(user, selected(asked, fields)).allowed
+            return w.registry.authorizer.authorize(user, with_field_selector(asked, fields)).allowed
 
         assert [may(node, "get", name) for node in ("n1", "n2")] == [True, False]
         assert [may(n, "watch", fields="spec.nodeName=n1") for n in ("n1", "n2")] == [True, False]
@@ -141,7 +141,7 @@ def test_only_the_signer_answers_once_and_as_asked():
         spec, root, now = await spec_for_a_pod(w), create_root(w.clock.now()), w.clock.now()
         other = spec | {"stubPKCS10Request": create_request("ECDSAP384")[1]}
         request, foreign = [Decoder(CertificateRequest)(await ask(w, s)) for s in (spec, other)]
-        good, ann = answer(request, root, now), LocalApi(w.registry, User("ann"))
+        good, ann = sign_or_deny_request(request, root, now), LocalApi(w.registry, User("ann"))
         denied = [good["conditions"][0] | {"type": "Denied"}]
 
         async def tell(status):
@@ -152,7 +152,7 @@ def test_only_the_signer_answers_once_and_as_asked():
             await tell(good)
         await allow(w, "sign", "example.com/*")
         for change, why in (
-            (answer(foreign, root, now), "not issued to the requested public key"),
+            (sign_or_deny_request(foreign, root, now), "not issued to the requested public key"),
             ({"certificateChain": "none"}, "at least one certificate"),
             ({"notAfter": good["notBefore"]}, "NotAfter time encoded"),
             ({"beginRefreshAt": good["notAfter"]}, "10 minutes before"),
@@ -164,7 +164,7 @@ def test_only_the_signer_answers_once_and_as_asked():
                 await tell(good | change)
         await tell(good)
         with pytest.raises(InvalidError, match="immutable after"):
-            await tell(answer(request, root, now))
+            await tell(sign_or_deny_request(request, root, now))
         with pytest.raises(InvalidError, match="field is immutable"):
             await ann.patch(REQUEST, request.metadata.name, b'{"spec":{"podName":"a"}}', "default")
 
@@ -220,7 +220,7 @@ def test_controllers_start_on_an_api_server_of_an_earlier_release():
     class WithoutTheKinds(LocalApi):
         async def list(self, kind, *args, **options):
             if kind in (BUNDLE, REQUEST):
-                raise refusal.not_defined()
+                raise refusal.resource_not_served()
             return await super().list(kind, *args, **options)
 
     in_world(run)

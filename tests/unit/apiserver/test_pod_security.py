@@ -6,7 +6,12 @@ from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
 from wherry.apiserver.admission.config import AdmissionConfig
-from wherry.apiserver.admission.pod_security.levels import PREFIX, Policy, Standard, read_policy
+from wherry.apiserver.admission.pod_security.levels import (
+    PREFIX,
+    NamespacePolicy,
+    SecurityStandard,
+    read_policy,
+)
 from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.bodies.patch import copy_json, merge_patch
 from wherry.apiserver.registry.config import RegistryConfig
@@ -85,15 +90,17 @@ SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
     ],
 )  # fmt: skip
 def test_checks(obj, forbids, allows, expected):
-    assert [": ".join(each) for each in Standard(*forbids.split()).violations(obj).items()] == [
-        expected
-    ]
-    assert Standard(*allows.split()).violations(obj) == {}
+    assert [
+        ": ".join(each) for each in SecurityStandard(*forbids.split()).find_violations(obj).items()
+    ] == [expected]
+    assert SecurityStandard(*allows.split()).find_violations(obj) == {}
 
 
 def test_a_wrong_label_from_an_earlier_release_enforces_the_most():
-    policy, _ = read_policy({f"{PREFIX}enforce": "strict", f"{PREFIX}warn": "loud"}, Policy())
-    assert policy == Policy(enforce=Standard("restricted"))
+    policy, _ = read_policy(
+        {f"{PREFIX}enforce": "strict", f"{PREFIX}warn": "loud"}, NamespacePolicy()
+    )
+    assert policy == NamespacePolicy(enforce=SecurityStandard("restricted"))
 
 
 async def create(w, kind, obj):

@@ -9,8 +9,8 @@ from support.objects.strategy_cases import created, cut, refused, status_refused
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.apiserver.bodies.patch import merge_patch
 from wherry.apiserver.cache.storage import encode
-from wherry.kinds.pod.defaults import pull_policy
-from wherry.kinds.pod.warnings import warn_of_pod
+from wherry.kinds.pod.defaults import default_pull_policy
+from wherry.kinds.pod.warnings import pod_warnings
 from wherry.store.kv import Put
 
 SAMPLES = {each["kind"]: each for each in reversed(samples())}
@@ -76,7 +76,9 @@ class Sample:
         old = merge_patch(await self.create({}), change)
         self.row.strategy.default(old)
         old["metadata"].pop("annotations", None)
-        await self.w.store.txn((), [Put(self.row.key(self.namespace, "sample"), encode(old))])
+        await self.w.store.txn(
+            (), [Put(self.row.storage_key(self.namespace, "sample"), encode(old))]
+        )
         return old
 
     async def patch(self, change, part=""):
@@ -213,7 +215,7 @@ def test_terminating_replicas_are_not_negative(kind):
     ],
 )
 def test_only_a_valid_image_name_is_pulled_always(policy, images):
-    assert [image for image in images if pull_policy(image) != policy] == []
+    assert [image for image in images if default_pull_policy(image) != policy] == []
 
 
 def test_a_pod_gets_the_huge_pages_of_its_containers():
@@ -287,7 +289,7 @@ def test_a_container_runs_again_by_its_own_policy(own, allowed):
 
 
 def test_the_client_is_told_what_is_dropped():
-    assert [text.partition(": dropped")[0] for text in warn_of_pod({"spec": GATED})] == [
+    assert [text.partition(": dropped")[0] for text in pod_warnings({"spec": GATED})] == [
         "spec.schedulingGroup",
         "spec.containers[0].lifecycle.stopSignal",
     ]

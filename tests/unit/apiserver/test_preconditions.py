@@ -11,7 +11,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.runtime.config import PodRef
 from wherry.api import kinds
-from wherry.api.errors import ConflictError, InvalidError, StatusError, is_of_another
+from wherry.api.errors import ConflictError, InvalidError, StatusError, is_uid_mismatch
 from wherry.api.kinds import Kind
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.client.api import PatchType
@@ -135,7 +135,7 @@ def test_a_patch_changes_no_uid(
                 form,
             )
         assert refused.value.message == told(message, kind, uid)
-        assert is_of_another(refused.value) is (error is InvalidError)
+        assert is_uid_mismatch(refused.value) is (error is InvalidError)
 
     in_world(run)
 
@@ -147,7 +147,9 @@ def test_a_status_of_a_pod_that_another_one_followed_is_taken_back() -> None:
         pod = await w.create(kinds.POD, "default", name="x", spec=POD_SPEC)
         writer = StatusWriter(w.api, random.Random(1))
         taken_back = asyncio.Event()
-        writer.set(PodRef("default", "x", "other"), {"phase": "Failed"}, conflicted=taken_back.set)
+        writer.queue_status(
+            PodRef("default", "x", "other"), {"phase": "Failed"}, conflicted=taken_back.set
+        )
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(writer.run())
             async with asyncio.timeout(30):

@@ -9,7 +9,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
-from wherry.apiserver.admission.builtin.priority import default_class
+from wherry.apiserver.admission.builtin.priority import default_priority_class
 
 Object = dict[str, Any]
 HIGHEST = "system-node-critical"
@@ -103,7 +103,7 @@ def test_of_several_defaults_the_lowest_counts() -> None:
         b'{"globalDefault":true,"metadata":{"name":"a"},"value":9}',
         b'{"description":"\\"globalDefault\\":true","metadata":{"name":"c"},"value":1}',
     ]
-    chosen = default_class(classes)
+    chosen = default_priority_class(classes)
     assert chosen is not None
     assert chosen["metadata"]["name"] == "b"
-    assert default_class(classes[2:]) is None
+    assert default_priority_class(classes[2:]) is None

@@ -31,7 +31,7 @@ def with_address(obj: Object, address: str) -> Object:
 async def store(w: World, kind: Kind, obj: Object) -> None:
     obj["metadata"] = {**obj["metadata"], "finalizers": ["example.com/a"]}
     del obj["metadata"]["resourceVersion"]
-    await w.store.txn((), [Put(BUILT_IN[kind].key("default", "x"), encode(obj))])
+    await w.store.txn((), [Put(BUILT_IN[kind].storage_key("default", "x"), encode(obj))])
 
 
 async def patch(w: World, kind: Kind, body: Object, subresource: str = "") -> None:

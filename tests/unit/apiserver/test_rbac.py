@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 from support.search import sized
 from wherry.api import kinds
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authorizer
-from wherry.apiserver.access.authorization.rbac import Rbac
-from wherry.apiserver.access.authorization.rule import Rule, rules_of, uncovered
+from wherry.apiserver.access.authorization.rbac import RbacAuthorizer
+from wherry.apiserver.access.authorization.rule import PolicyRule, parse_role_rules, uncovered_rules
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.catalogue import BUILT_IN
 
 Object = dict[str, Any]
@@ -107,12 +107,12 @@ def brute_force(objects: dict[Any, Object | None], user: User, scope: str) -> se
     return spelled_out(rules)
 
 
-def attributes(request: tuple[str, ...], scope: str) -> Attributes:
+def attributes(request: tuple[str, ...], scope: str) -> RequestAttributes:
     if len(request) == 2:
-        return Attributes(request[0], namespace=scope, path=request[1])
+        return RequestAttributes(request[0], namespace=scope, path=request[1])
     verb, group, both, name = request
     resource, _, subresource = both.partition("/")
-    return Attributes(verb, group, "v1", resource, subresource, scope, name)
+    return RequestAttributes(verb, group, "v1", resource, subresource, scope, name)
 
 
 class Caches(dict):
@@ -122,9 +122,11 @@ class Caches(dict):
 
     def write(self, kind: kinds.Kind, namespace: str, name: str, body: Object | None) -> None:
         cache = self[BUILT_IN[kind]]
-        key, at = cache.resource.key(namespace, name), cache.revision + 1
+        key, at = cache.resource.storage_key(namespace, name), cache.revision + 1
         head = {"metadata": {"name": name, "namespace": namespace}, "apiVersion": "", "kind": ""}
-        cache.apply([(key, body and cache.codec.entry(key, encode(head | body), at), at)], at)
+        cache.apply(
+            [(key, body and cache.codec.decode_entry(key, encode(head | body), at), at)], at
+        )
 
 
 @settings(max_examples=sized(12, release=50), deadline=None)
@@ -137,15 +139,19 @@ def test_decisions_equal_brute_force_while_roles_change(first, changes, ring_eve
         for place, body in step.items():
             caches.write(*place, body)
         for user, scope in product(USERS, SCOPES):
-            allowed = {r for r in REQUESTS if authorizer.decide(user, attributes(r, scope)).allowed}
-            listed = spelled_out([rule.to_dict() for rule in authorizer.held(user, scope)])
+            allowed = {
+                r for r in REQUESTS if authorizer.authorize(user, attributes(r, scope)).allowed
+            }
+            listed = spelled_out(
+                [rule.to_dict() for rule in authorizer.rbac_rules_held(user, scope)]
+            )
             assert allowed == listed == brute_force(objects, user, scope)
 
 
 @settings(max_examples=sized(25, release=100), deadline=None)
 @given(RULES, RULES)
 def test_rules_cover_others_if_they_allow_all_their_requests(wanted, held) -> None:
-    gaps = uncovered(rules_of({"rules": wanted}), rules_of({"rules": held}))
+    gaps = uncovered_rules(parse_role_rules({"rules": wanted}), parse_role_rules({"rules": held}))
     missing = spelled_out([rule.to_dict() for rule in gaps])
     lacking = spelled_out(wanted) - spelled_out(held)
     assert lacking <= missing <= spelled_out(wanted)
@@ -154,33 +160,36 @@ def test_rules_cover_others_if_they_allow_all_their_requests(wanted, held) -> No
 
 def test_a_rule_with_a_billion_combinations_has_one_gap() -> None:
     words = tuple(map(str, range(1000)))
-    gaps = uncovered([Rule(words, words, words)], [Rule(words[1:], ("*",), ("*",))])
-    assert list(gaps) == [Rule(("0",), words, words)]
+    gaps = uncovered_rules(
+        [PolicyRule(words, words, words)], [PolicyRule(words[1:], ("*",), ("*",))]
+    )
+    assert list(gaps) == [PolicyRule(("0",), words, words)]
 
 
 def test_a_malformed_role_and_a_rebuilt_cache_grant_nothing() -> None:
     caches = Caches()
-    authorizer, asked = Authorizer(caches), Attributes("get", path="/a")
+    authorizer, asked = Authorizer(caches), RequestAttributes("get", path="/a")
     binding = {"roleRef": {"kind": "ClusterRole", "name": "n"}, "subjects": SUBJECTS}
     caches.write(kinds.CLUSTER_ROLE_BINDING, "", "n", binding)
     for verbs, allowed in (("get", False), (["get"], True)):
         caches.write(
             kinds.CLUSTER_ROLE, "", "n", {"rules": [{"verbs": verbs, "nonResourceURLs": ["*"]}]}
         )
-        assert authorizer.decide(USERS[0], asked).allowed is allowed
+        assert authorizer.authorize(USERS[0], asked).allowed is allowed
     roles = caches[BUILT_IN[kinds.CLUSTER_ROLE]]
     roles.replace([], roles.revision)  # as after a restore
-    assert not authorizer.decide(USERS[0], asked).allowed
+    assert not authorizer.authorize(USERS[0], asked).allowed
 
 
 def test_reasons_name_the_binding_or_the_missing_role() -> None:
-    rbac, meta = Rbac(), {"namespace": "one", "name": "n"}
+    rbac, meta = RbacAuthorizer(), {"namespace": "one", "name": "n"}
     asked = attributes(("get", "", "pods", "a"), "one")
     rbac.add({"metadata": meta, "roleRef": {"kind": "Role", "name": "n"}, "subjects": SUBJECTS})
     assert (
-        rbac.decide(USERS[2], asked).reason == 'RBAC: role.rbac.authorization.k8s.io "n" not found'
+        rbac.authorize(USERS[2], asked).reason
+        == 'RBAC: role.rbac.authorization.k8s.io "n" not found'
     )
-    rbac.add({"metadata": meta, "rules": [Rule(("get",), ("",), ("pods",)).to_dict()]})
-    assert rbac.decide(USERS[2], asked).reason == (
+    rbac.add({"metadata": meta, "rules": [PolicyRule(("get",), ("",), ("pods",)).to_dict()]})
+    assert rbac.authorize(USERS[2], asked).reason == (
         'RBAC: allowed by RoleBinding "n/one" of Role "n" to ServiceAccount "x/one"'
     )

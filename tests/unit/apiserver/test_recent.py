@@ -1,11 +1,11 @@
 """The cache of verified tokens and certificates levels off, and forgets what nobody presents."""
 
-from wherry.apiserver.access.authentication.recent import IDLE_S, Recent
+from wherry.apiserver.access.authentication.recent import IDLE_S, CredentialCache
 
 
 def test_a_value_that_is_not_used_is_forgotten() -> None:
     now = 0.0
-    recent: Recent[str] = Recent(lambda: now)
+    recent: CredentialCache[str] = CredentialCache(lambda: now)
     recent.put(b"used", "a")
     for second in range(3600):
         now = second
@@ -16,7 +16,7 @@ def test_a_value_that_is_not_used_is_forgotten() -> None:
 
 
 def test_it_has_a_bound() -> None:
-    recent: Recent[int] = Recent(lambda: 0.0)
+    recent: CredentialCache[int] = CredentialCache(lambda: 0.0)
     for number in range(10_001):
         recent.put(b"%d" % number, number)
     assert (len(recent), recent.get(b"0"), recent.get(b"1")) == (10_000, None, 1)

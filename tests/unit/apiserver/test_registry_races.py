@@ -197,7 +197,7 @@ def test_a_decision_on_a_stale_cache_is_made_again() -> None:
 def test_a_get_is_of_now_whether_the_cache_has_seen_it_or_not() -> None:
     async def run(w: World) -> None:
         resource = BUILT_IN[kinds.CONFIG_MAP]
-        cache, key = w.registry.caches[resource], resource.key("default", "a")
+        cache, key = w.registry.caches[resource], resource.storage_key("default", "a")
 
         async def get() -> bytes:
             return await w.registry.get(ApiRequest("get", resource, "default", "a", user=ADMIN))

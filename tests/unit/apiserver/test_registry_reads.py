@@ -14,7 +14,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ExpiredError, NotFoundError, TimeoutStatusError
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, WatchOptions
 from wherry.client.api import EventType, PatchType
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
@@ -25,7 +25,7 @@ NO_HISTORY = RegistryConfig(ring_events=0)
 """Every past state is then read from the store."""
 
 
-async def page(w: World, **options: Any) -> Page:
+async def page(w: World, **options: Any) -> ListPage:
     return await w.registry.list(
         ApiRequest("list", CONFIG_MAPS, "default", user=ADMIN), ListOptions(**options)
     )

@@ -54,21 +54,21 @@ def scenario(
 
 async def _outcome(reader: RevisionReader) -> str:
     try:
-        return f"{await reader.current():d}"
+        return f"{await reader.current_revision():d}"
     except UnavailableError as error:
         return str(error)
 
 
 def test_who_comes_while_a_question_is_under_way_gets_the_answer_to_the_next_one() -> None:
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:
-        first = tasks.create_task(reader.current())
+        first = tasks.create_task(reader.current_revision())
         await settle()
-        others = [tasks.create_task(reader.current()) for _ in range(50)]
+        others = [tasks.create_task(reader.current_revision()) for _ in range(50)]
         await settle()
         await store.answer(7)
         assert first.result() == 7
         assert not any(other.done() for other in others)
-        late = tasks.create_task(reader.current())
+        late = tasks.create_task(reader.current_revision())
         await settle()
         await store.answer(8)
         assert {other.result() for other in others} == {8}
@@ -101,7 +101,7 @@ def test_a_store_that_is_away_is_told_to_all_who_asked_for_it_and_to_nobody_else
 @pytest.mark.parametrize("cancelled", ["who asks", "who is next", "who has just been told to ask"])
 def test_if_one_is_cancelled_the_others_are_answered(cancelled: str) -> None:
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:
-        first, second, third = (tasks.create_task(reader.current()) for _ in range(3))
+        first, second, third = (tasks.create_task(reader.current_revision()) for _ in range(3))
         await settle()
         match cancelled:
             case "who asks":

@@ -3,7 +3,7 @@
 from typing import Any
 
 from wherry.api import kinds
-from wherry.apiserver.registry.subresources.scale import scaled
+from wherry.apiserver.registry.subresources.scale import apply_scale
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -16,7 +16,7 @@ def test_scaling_shares_no_metadata_with_what_was() -> None:
         "metadata": {"name": "web", "resourceVersion": "1", "managedFields": managers},
         "spec": {"replicas": 1, "paused": True},
     }
-    new = scaled(target, old, {"metadata": {"name": "web"}, "spec": {"replicas": 3}})
+    new = apply_scale(target, old, {"metadata": {"name": "web"}, "spec": {"replicas": 3}})
     assert new["spec"] == {"replicas": 3, "paused": True}
     new["metadata"].pop("managedFields")
     assert old["metadata"]["managedFields"] == managers

@@ -8,7 +8,7 @@ import pytest
 from support.apiserver.open_gate import OpenGate
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import BadRequestError, InvalidError
-from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.verbs import User
 
 Object = dict[str, Any]
@@ -21,8 +21,10 @@ def ask(kind: str, spec: Object, namespace: str = "") -> Object:
     async def main() -> Object:
         gate = OpenGate()
         gate.tokens["t"] = User("eve", ("dev",), "7")
-        reviews = Reviews(gate, VirtualClock())
-        return await reviews.answer(kind, {"spec": spec} if spec else {}, User("bob"), namespace)
+        reviews = ReviewHandler(gate, VirtualClock())
+        return await reviews.answer_review(
+            kind, {"spec": spec} if spec else {}, User("bob"), namespace
+        )
 
     return asyncio.run(main())
 

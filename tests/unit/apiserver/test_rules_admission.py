@@ -279,7 +279,7 @@ def test_statuses_of_policies() -> None:
 def test_the_status_of_an_api_service() -> None:
     address = "apiregistration.k8s.io/v1/APIService"
     local = created(address, {"spec": {}})
-    BUILT_IN[API_SERVICE].strategy.date(local, None, "2020-01-02T03:04:05Z")
+    BUILT_IN[API_SERVICE].strategy.set_timestamps(local, None, "2020-01-02T03:04:05Z")
     assert local["status"]["conditions"][0]["reason"] == "Local"
     assert not status_refused(address, local, local["status"])
     assert status_refused(address, local, {"conditions": [{"type": "A", "status": "Yes"}]})

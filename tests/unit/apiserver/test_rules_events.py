@@ -11,11 +11,11 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from support.objects.strategy_cases import created, refused, said
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest, Verbs
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.event import validate_new, validate_step
+from wherry.kinds.event import validate_events_v1_create, validate_events_v1_update
 from wherry.kinds.rules.fields import IMMUTABLE
 
 Object = dict[str, Any]
@@ -95,7 +95,7 @@ def test_core_events(change: Object, expected: list[str]) -> None:
     ],
 )  # fmt: skip
 def test_new_events(change: Object, expected: list[str]) -> None:
-    found = said(validate_new(created(EVENT, FORM, change)))
+    found = said(validate_events_v1_create(created(EVENT, FORM, change)))
     assert len(found) == len(expected), found
     assert [text[: len(start)] for text, start in zip(found, expected, strict=True)] == expected
 
@@ -115,7 +115,7 @@ def test_new_events(change: Object, expected: list[str]) -> None:
     ],
 )  # fmt: skip
 def test_what_of_a_new_event_changes(change: Object, expected: list[str]) -> None:
-    found = said(validate_step(created(EVENT, FORM, change), created(EVENT, FORM)))
+    found = said(validate_events_v1_update(created(EVENT, FORM, change), created(EVENT, FORM)))
     assert found == [
         text if text.startswith("series") else f"{text}: {IMMUTABLE}" for text in expected
     ]
@@ -123,7 +123,7 @@ def test_what_of_a_new_event_changes(change: Object, expected: list[str]) -> Non
 
 def test_a_series_that_does_not_change_is_not_looked_at() -> None:
     old = created(EVENT, FORM, {"series": {"count": 1}})
-    assert validate_step(created(EVENT, FORM, {"series": {"count": 1}}), old) == []
+    assert validate_events_v1_update(created(EVENT, FORM, {"series": {"count": 1}}), old) == []
 
 
 def shown(name: str = "e", **fields: Any) -> Object:
@@ -137,7 +137,7 @@ class Interfered:
     """Verbs between whose reads and writes somebody else writes, once."""
 
     def __init__(self, w: World, reason: str = "") -> None:
-        self._verbs = Versions(w.registry, clock=w.clock)
+        self._verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         self._reason = reason
         self.reads = 0
 
@@ -161,7 +161,7 @@ def test_what_was_written_in_between_is_not_written_back() -> None:
         await between.create(
             ApiRequest("create", CORE, "default", user=ADMIN), FORM | {"metadata": {"name": "e"}}
         )
-        verbs = Versions(cast("Verbs", between), clock=w.clock)
+        verbs = VersionConvertingVerbs(cast("Verbs", between), clock=w.clock)
         with pytest.raises(
             InvalidError, match=re.escape(f'reason: Invalid value: "Bound": {IMMUTABLE}')
         ):
@@ -181,7 +181,7 @@ def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
         stale = shown()
         stale["metadata"]["resourceVersion"] = "1"
         with pytest.raises(ConflictError):
-            await Versions(cast("Verbs", undisturbed), clock=w.clock).update(
+            await VersionConvertingVerbs(cast("Verbs", undisturbed), clock=w.clock).update(
                 ApiRequest("update", NEW, "default", "e", user=ADMIN), stale
             )
         assert undisturbed.reads == 1
@@ -191,7 +191,7 @@ def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
 
 def test_each_version_asks_for_its_own() -> None:
     async def run(w: World) -> None:
-        verbs = Versions(w.registry, clock=w.clock)
+        verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         with pytest.raises(InvalidError) as error:
             await verbs.create(
                 ApiRequest("create", NEW, "default", user=ADMIN),

@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 from wherry.api import kinds
 from wherry.api.selectors import parse_fields, parse_labels
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import Codec, Entry, encode
+from wherry.apiserver.cache.storage import CacheEntry, EntryCodec, encode
 from wherry.kinds.catalogue import BUILT_IN
 
 POD = BUILT_IN[kinds.POD]
-CODEC = Codec(POD)
+CODEC = EntryCodec(POD)
 word = st.sampled_from(["a", "b", "c", "1", "7"])
 label_term = st.one_of(
     st.builds(str.__add__, st.sampled_from(["", "!"]), word),
@@ -39,7 +39,7 @@ class CountingLabels(dict[str, str]):
         return super().get(key, default)
 
 
-def pod(labels: dict[str, str], name: str, node: str, phase: str) -> Entry:
+def pod(labels: dict[str, str], name: str, node: str, phase: str) -> CacheEntry:
     obj = {
         "apiVersion": "v1",
         "kind": "Pod",
@@ -47,7 +47,7 @@ def pod(labels: dict[str, str], name: str, node: str, phase: str) -> Entry:
         "spec": {"nodeName": node},
         "status": {"phase": phase},
     }
-    return CODEC.entry(POD.key("default", name), encode(obj), 7)
+    return CODEC.decode_entry(POD.storage_key("default", name), encode(obj), 7)
 
 
 @given(

@@ -22,7 +22,7 @@ from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.pem import certificates_fault
+from wherry.kinds.pem import certificates_error
 from wherry.pki.certificates import create_ca, create_key, issue
 from wherry.pki.node import API_CLIENT, SIGNER
 from wherry.pki.request import create_request, parse_request
@@ -339,7 +339,7 @@ NO_BLOCK = "must contain at least one CERTIFICATE PEM block"
     ],
 )
 def test_what_is_stored_as_a_certificate(text: bytes, fault: str) -> None:
-    found = certificates_fault(text)
+    found = certificates_error(text)
     assert found.startswith(fault)
     assert bool(found) == bool(fault)
 

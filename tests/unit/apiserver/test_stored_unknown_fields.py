@@ -15,7 +15,7 @@ def test_a_pod_with_such_a_field_can_be_patched_and_its_spec_stays_immutable():
         spec = {"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v"}]}
         pod = await w.create(POD, "default", name="p", spec=spec)
         pod["spec"]["volumes"][0]["emptyDir"] = {"mode": 0o700}
-        await w.store.txn((), [Put(BUILT_IN[POD].key("default", "p"), encode(pod))])
+        await w.store.txn((), [Put(BUILT_IN[POD].storage_key("default", "p"), encode(pod))])
         with pytest.raises(InvalidError, match="pod updates may not change"):
             await w.api.patch(POD, "p", b'{"spec":{"hostname":"h"}}', "default")
         await w.api.patch(POD, "p", b'{"metadata":{"labels":{"a":"b"}}}', "default")
@@ -28,7 +28,7 @@ def test_an_object_that_was_stored_without_a_spec_can_get_one():
     async def story(w):
         lease = await w.create(LEASE, "default", name="l")
         lease.pop("spec", None)
-        await w.store.txn((), [Put(BUILT_IN[LEASE].key("default", "l"), encode(lease))])
+        await w.store.txn((), [Put(BUILT_IN[LEASE].storage_key("default", "l"), encode(lease))])
         await w.api.patch(LEASE, "l", b'{"spec":{"holderIdentity":"a"}}', "default")
         assert (await w.get(LEASE, "l", "default"))["spec"] == {"holderIdentity": "a"}
 

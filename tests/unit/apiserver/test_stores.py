@@ -11,7 +11,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.serving.stores import open_store
 from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles
-from wherry.process.reload import CertificateReload
+from wherry.process.reload import TlsContextReloader
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
@@ -44,7 +44,7 @@ def test_a_store_elsewhere_is_shown_a_certificate_that_may_be_renewed(tmp_path: 
         files = TestPki(tmp_path).files("system:apiserver")
         endpoints = ["unix:///run/store.sock", "192.0.2.1:2381"]
         opened = open_store(endpoints, files, clock=VirtualClock(), rng=random.Random(1))
-        assert isinstance(opened.reload, CertificateReload)
+        assert isinstance(opened.reload, TlsContextReloader)
         await opened.store.close()
 
     run(main())

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from wherry.kinds.cron import parse_schedule, refuse_schedule
+from wherry.kinds.cron import parse_schedule, schedule_error
 
 _INT = 'strconv.Atoi: parsing "{0}": invalid syntax'
 
@@ -25,7 +25,7 @@ _INT = 'strconv.Atoi: parsing "{0}": invalid syntax'
     ],
 )
 def test_reads(text: str) -> None:
-    assert refuse_schedule(text) == ""
+    assert schedule_error(text) == ""
 
 
 @pytest.mark.parametrize(
@@ -51,17 +51,17 @@ def test_reads(text: str) -> None:
     ],
 )
 def test_refuses(text: str, why: str) -> None:
-    assert refuse_schedule(text) == why
+    assert schedule_error(text) == why
 
 
 @given(st.text(alphabet="*/-,?0159 @everyjanmonhTZ.s", max_size=40))
 def test_never_raises(text: str) -> None:
-    assert isinstance(refuse_schedule(text), str)
+    assert isinstance(schedule_error(text), str)
 
 
 def test_long_numbers_cost_no_time() -> None:
-    assert refuse_schedule("9" * 100_000 + " * * * *").endswith("value out of range")
-    assert refuse_schedule("@every " + "1" * 100_000)
+    assert schedule_error("9" * 100_000 + " * * * *").endswith("value out of range")
+    assert schedule_error("@every " + "1" * 100_000)
 
 
 @pytest.mark.parametrize(
@@ -83,11 +83,11 @@ def test_long_numbers_cost_no_time() -> None:
 def test_is_due(text: str, after: str, times: list[str]) -> None:
     schedule, now = parse_schedule(text), datetime.fromisoformat(after).timestamp()
     for time in times:
-        found = schedule.next(now)
+        found = schedule.next_time(now)
         assert found is not None
         assert datetime.fromtimestamp(found, ZoneInfo("UTC")).strftime("%Y-%m-%d %H:%M") == time
         now = found
-    assert times or schedule.next(now) is None
+    assert times or schedule.next_time(now) is None
 
 
 _CHANGES = {
@@ -117,4 +117,4 @@ def test_is_due_whenever_clocks_say_so(
     minutes = range(begin + 60, begin + 86_400 * 2, 60)
     local = ((each, datetime.fromtimestamp(each, place)) for each in minutes)
     wanted = next(each for each, on in local if (on.hour, on.minute) == (hour, minute))
-    assert schedule.next(begin, place) == wanted
+    assert schedule.next_time(begin, place) == wanted

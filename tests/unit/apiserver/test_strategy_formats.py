@@ -72,11 +72,11 @@ def test_domain_paths(text: str, good: bool) -> None:
     ("text", "good"), [("*.a.b", True), ("a.b", False), ("*", False), ("*.*.a", False)]
 )
 def test_wildcards(text: str, good: bool) -> None:
-    assert (not names.wildcard_subdomain(text)) is good
+    assert (not names.wildcard_subdomain_errors(text)) is good
 
 
 def test_long_names_are_answered_and_not_remembered() -> None:
     """Whoever sends them could fill the memory; of a short one the same answer is kept."""
-    rule, long, short = names.dns1123_label, "a" * 100_000, "a" * 64
+    rule, long, short = names.dns1123_label_errors, "a" * 100_000, "a" * 64
     assert rule(long) == rule(short) == ("must be no more than 63 characters",)
     assert (rule(short) is rule(short), rule(long) is rule(long)) == (True, False)

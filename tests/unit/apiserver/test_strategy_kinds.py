@@ -363,13 +363,13 @@ def test_names_of_kinds(kind: Kind, name: str, good: bool) -> None:
 @pytest.mark.parametrize(
     ("rule", "text", "reasons"),
     [
-        (names.dns1123_label, "a" * 64, ["must be no more than 63 characters"]),
-        (names.dns1035_label, "1a", [LABEL_1035]),
-        (names.qualified_name, "a/b", []),
-        (names.qualified_name, "/b", ["prefix part must be non-empty"]),
-        (names.label_value, "x" * 64, ["must be no more than 63 characters"]),
-        (names.env_name, "A.B-c_1", []),
-        (names.port_name, "x" * 16, ["must be no more than 15 characters"]),
+        (names.dns1123_label_errors, "a" * 64, ["must be no more than 63 characters"]),
+        (names.dns1035_label_errors, "1a", [LABEL_1035]),
+        (names.qualified_name_errors, "a/b", []),
+        (names.qualified_name_errors, "/b", ["prefix part must be non-empty"]),
+        (names.label_value_errors, "x" * 64, ["must be no more than 63 characters"]),
+        (names.env_name_errors, "A.B-c_1", []),
+        (names.port_name_errors, "x" * 16, ["must be no more than 15 characters"]),
     ],
 )
 def test_name_rules(rule: NameRule, text: str, reasons: list[str]) -> None:
@@ -400,5 +400,5 @@ def test_name_rules(rule: NameRule, text: str, reasons: list[str]) -> None:
     ],
 )
 def test_metadata(meta: dict[str, Any], expected: int) -> None:
-    causes = names.validate_metadata(meta, names.dns1123_subdomain, namespaced=True)
+    causes = names.validate_metadata(meta, names.dns1123_subdomain_errors, namespaced=True)
     assert len(causes) == expected, causes

@@ -7,7 +7,7 @@ import pytest
 
 from support.objects.strategy_cases import STRATEGIES, Object
 from support.objects.strategy_pods import POD, pod, refused
-from wherry.kinds.pod.defaults import pull_policy
+from wherry.kinds.pod.defaults import default_pull_policy
 from wherry.kinds.pod.resources import qos_class
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -51,7 +51,7 @@ def test_the_smallest_pod_gets_upstreams_defaults() -> None:
     ],
 )
 def test_the_pull_policy_follows_the_tag(image: str, policy: str) -> None:
-    assert pull_policy(image) == policy
+    assert default_pull_policy(image) == policy
 
 
 def test_defaults_of_parts() -> None:

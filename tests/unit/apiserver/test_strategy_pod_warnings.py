@@ -4,7 +4,7 @@ import pytest
 
 from support.objects.strategy_cases import STRATEGIES, Object, cut
 from support.objects.strategy_pods import POD, C, one, pod
-from wherry.kinds.pod.warnings import warn_of_template
+from wherry.kinds.pod.warnings import pod_template_warnings
 
 ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -55,7 +55,7 @@ def test_warnings(obj: Object, expected: list[str]) -> None:
 def test_warnings_of_a_template_say_where_it_is() -> None:
     template = {"spec": {"nodeSelector": {"beta.kubernetes.io/os": "linux"}}}
     said = "spec.nodeSelector[beta.kubernetes.io/os]: deprecated since"
-    (found,) = warn_of_template("spec.template", template)
+    (found,) = pod_template_warnings("spec.template", template)
     assert found.startswith(f"spec.template.{said}")
     job = {"spec": {"template": template}}
     for address, spec, at in (

@@ -120,13 +120,13 @@ def kinds_known() -> list[Kind]:
     for api_version, kind in STRATEGIES:
         group, _, version = api_version.rpartition("/")
         each = Kind(group, version, kind, kind.lower() + "s")
-        if SCHEMA.knows(each):
+        if SCHEMA.has_definition(each):
             found.append(each)
     return found
 
 
 def made(kind: Kind, rng: random.Random) -> dict[str, Any]:
-    name = SCHEMA.definitions.name(kind)
+    name = SCHEMA.definitions.definition_name(kind)
     assert name is not None
     obj, _ = normalize(kind, Maker(rng).named(name, 0), "Strict")
     obj.setdefault("metadata", {}).setdefault("name", "x")
@@ -170,7 +170,7 @@ def test_an_answer_holds_what_somebody_can_read(field: str) -> None:
     pod = strategy_for(Kind("", "v1", "Pod", "pods"))
     obj: dict[str, Any] = {"spec": {"containers": [], field: [{} for _ in range(20_000)]}}
     pod.default(obj)
-    causes = fields.collect(lambda: pod.validate(obj), lambda: pod.validate_create(obj))
+    causes = fields.collect_errors(lambda: pod.validate(obj), lambda: pod.validate_create(obj))
     assert len(causes) == fields.MAX_CAUSES
     assert causes == pod.validate(obj)[: fields.MAX_CAUSES]
-    assert fields.collect(list, lambda: [fields.required("a")]) == [fields.required("a")]
+    assert fields.collect_errors(list, lambda: [fields.required("a")]) == [fields.required("a")]

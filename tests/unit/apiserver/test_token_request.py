@@ -200,7 +200,7 @@ def test_a_pods_token_names_its_node_and_outlives_a_program_that_reads_it_once()
             "authentication.kubernetes.io/pod-uid": [ref["uid"]],
         }
         # What TokenReview says of a token is what SelfSubjectReview tells its bearer.
-        assert (await who(w).review(answer["status"]["token"], []))[0] == user
+        assert (await who(w).review_token(answer["status"]["token"], []))[0] == user
         for other in ({"expirationSeconds": 3606}, {"expirationSeconds": 3607, "audiences": ["x"]}):
             claims = claims_of(await ask(w, {"spec": {"boundObjectRef": ref, **other}}))
             assert claims["exp"] - claims["iat"] == other["expirationSeconds"]
@@ -257,12 +257,12 @@ def test_a_review_says_whose_a_token_is_and_for_whom() -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         answer = await ask(w, {"spec": {"audiences": ["vault", DEFAULT_ISSUER]}})
         token = answer["status"]["token"]
-        user, audiences = await who(w).review(token, [])
+        user, audiences = await who(w).review_token(token, [])
         assert user.name == "system:serviceaccount:default:robot"
         assert audiences == (DEFAULT_ISSUER,)
-        assert (await who(w).review(token, ["a", "vault"]))[1] == ("vault",)
+        assert (await who(w).review_token(token, ["a", "vault"]))[1] == ("vault",)
         with pytest.raises(UnauthorizedError) as refused:
-            await who(w).review(token, ["a", "b"])
+            await who(w).review_token(token, ["a", "b"])
         assert refused.value.message == (
             f'[invalid bearer token, token audiences ["vault" "{DEFAULT_ISSUER}"] is invalid for the '
             'target audiences ["a" "b"]]'
@@ -270,22 +270,22 @@ def test_a_review_says_whose_a_token_is_and_for_whom() -> None:
         only = (await ask(w, {"spec": {"audiences": ["vault"]}}))["status"]["token"]
         with pytest.raises(UnauthorizedError, match="invalid for the target audiences"):
             await who(w).authenticate(None, only)
-        assert (await who(w).review(only, ["vault"]))[1] == ("vault",)
+        assert (await who(w).review_token(only, ["vault"]))[1] == ("vault",)
         await w.api.delete(kinds.SERVICE_ACCOUNT, "robot", "default")
         with pytest.raises(UnauthorizedError, match="not found"):
-            await who(w).review(only, ["vault"])
+            await who(w).review_token(only, ["vault"])
 
     in_world(run, config=CONFIG)
 
 
 def test_a_review_of_a_token_that_is_only_ours() -> None:
     async def run(w: World) -> None:
-        user, audiences = await who(w).review("secret", [])
+        user, audiences = await who(w).review_token("secret", [])
         assert (user.name, audiences) == ("jane", (DEFAULT_ISSUER,))
-        assert (await who(w).review("secret", ["x", DEFAULT_ISSUER]))[1] == (DEFAULT_ISSUER,)
+        assert (await who(w).review_token("secret", ["x", DEFAULT_ISSUER]))[1] == (DEFAULT_ISSUER,)
         for token, wanted in (("secret", ["x"]), ("secre", [])):
             with pytest.raises(UnauthorizedError, match=r"^invalid bearer token$"):
-                await who(w).review(token, wanted)
+                await who(w).review_token(token, wanted)
 
     in_world(run)
 

@@ -8,8 +8,8 @@ import pytest
 from support.apiserver.registry_world import ADMIN, World, in_world
 from support.objects.every_kind import identify, row_of, samples
 from wherry.api.errors import InvalidError, NotFoundError
-from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import ApiRequest, Written
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
+from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.client.api import PatchType
 
 Object = dict[str, Any]
@@ -64,11 +64,11 @@ CHANGED_BY_STATUS = {
 """Of all other kinds a status update changes all of these."""
 
 
-async def put(w: World, sample: Object) -> Written:
+async def put(w: World, sample: Object) -> WriteResult:
     row, name = row_of(sample), sample["metadata"]["name"]
     namespace = "default" if row.kind.namespaced else ""
     body = orjson.loads(orjson.dumps(sample))
-    return await Versions(w.registry, clock=w.clock).update(
+    return await VersionConvertingVerbs(w.registry, clock=w.clock).update(
         ApiRequest("update", row, namespace, name, user=ADMIN), body
     )
 
@@ -77,7 +77,7 @@ async def create(w: World, sample: Object) -> Object:
     row = row_of(sample)
     namespace = "default" if row.kind.namespaced else ""
     body = orjson.loads(orjson.dumps(sample))
-    made = await Versions(w.registry, clock=w.clock).create(
+    made = await VersionConvertingVerbs(w.registry, clock=w.clock).create(
         ApiRequest("create", row, namespace, user=ADMIN), body
     )
     found: Object = orjson.loads(made.object)
@@ -131,7 +131,7 @@ def test_what_a_status_update_changes_besides(sample: Object) -> None:
             "finalizers": ["example.test/hold"],
             "ownerReferences": [owner],
         }
-        verbs = Versions(w.registry, clock=w.clock)
+        verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         patch = {"metadata": wanted, "spec": {}}
         done = await verbs.patch(
             ApiRequest("patch", row, namespace, name, "status", user=ADMIN), patch, PatchType.MERGE

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, MethodNotAllowedError
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions
 from wherry.client.api import PatchType
 from wherry.kinds import autoscaling_v1 as autoscaling
@@ -161,12 +161,12 @@ def test_events_by_other_names() -> None:
     ],
 )
 def test_field_selectors_of_events(asked: str, stored: str) -> None:
-    assert BUILT_IN[kinds.EVENT_V1].conversion.stored_fields(asked) == stored
+    assert BUILT_IN[kinds.EVENT_V1].conversion.to_stored_selector(asked) == stored
 
 
 def test_both_versions_change_the_same_object() -> None:
     async def run(w: World) -> None:
-        verbs = Versions(w.registry, clock=w.clock)
+        verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         spec = {"scaleTargetRef": TARGET, "maxReplicas": 4, "targetCPUUtilizationPercentage": 70}
         made = {"metadata": {"name": "web"}, "spec": spec}
         await verbs.create(ApiRequest("create", V1, "default", user=ADMIN), made)
@@ -239,7 +239,7 @@ def test_both_versions_change_the_same_object() -> None:
 
 def test_a_binding_without_its_pod_s_path() -> None:
     async def run(w: World) -> None:
-        verbs = Versions(w.registry, clock=w.clock)
+        verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         container = {"name": "c", "image": "i"}
         await w.create(kinds.POD, "default", name="p", spec={"containers": [container]})
         binding = {"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n1"}}

@@ -229,7 +229,7 @@ def test_a_consumer_that_does_not_read_is_cut_off_and_nobody_else_is() -> None:
         for revision in range(2, 30):
             put(cache, f"c{revision}", revision)
             seen += len(await quick.next_batch())
-            assert slow.ended is (seen > 10)
+            assert slow.has_ended is (seen > 10)
         assert seen == 28
         with pytest.raises(ExpiredError):
             await slow.next_batch()
@@ -311,10 +311,10 @@ def put(cache: WatchCache, name: str, revision: int, **more: object) -> None:
         "kind": kind.kind,
         **more,
     }
-    key = cache.resource.key("ns", name)
-    entry = cache.codec.entry(key, encode(obj), revision)
+    key = cache.resource.storage_key("ns", name)
+    entry = cache.codec.decode_entry(key, encode(obj), revision)
     assert entry.object == with_revision(encode(obj), revision)
-    assert entry.value == encode(obj)
+    assert entry.stored_value == encode(obj)
     cache.apply([(key, entry, revision)], revision)
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.apiserver.tunnel.outbound import Backend
+from wherry.apiserver.tunnel.outbound import OutboundBackend
 
 
 @pytest.mark.parametrize(
@@ -16,5 +16,10 @@ from wherry.apiserver.tunnel.outbound import Backend
     ],
 )
 def test_the_path_is_cleaned(written: str, called: str) -> None:
-    assert Backend.of({"url": f"https://127.0.0.1:9443{written}"}).path == called
-    assert Backend.of({"service": {"namespace": "a", "name": "b", "path": written}}).path == called
+    assert OutboundBackend.from_config({"url": f"https://127.0.0.1:9443{written}"}).path == called
+    assert (
+        OutboundBackend.from_config(
+            {"service": {"namespace": "a", "name": "b", "path": written}}
+        ).path
+        == called
+    )

@@ -13,7 +13,7 @@ from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, NotFoundError
 from wherry.api.kinds import Kind
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -87,7 +87,7 @@ def test_a_binding_is_refused(body: dict[str, Any]) -> None:
     async def run(w: World) -> None:
         row = next(row for row in SERVED if row.kind == kinds.BINDING)
         with pytest.raises(BadRequestError):
-            await Versions(w.registry, clock=w.clock).create(
+            await VersionConvertingVerbs(w.registry, clock=w.clock).create(
                 ApiRequest("create", row, "default", user=ADMIN), body
             )
 

@@ -13,7 +13,7 @@ from support import ROOT, released
 from wherry.api.errors import ConfigError
 from wherry.cli.about import docs
 from wherry.cli.about.commands import HEADINGS
-from wherry.cli.about.help import FLAG_HEADINGS, examples, flag_rows
+from wherry.cli.about.help import FLAG_HEADINGS, example_lines, flag_rows
 from wherry.cli.main import wherry
 
 PROCESSES = HEADINGS["Processes, which 'wherry up' starts"]
@@ -42,7 +42,7 @@ def test_every_flag_has_a_text_and_at_most_one_default(contexts):
 
 def test_every_command_but_the_processes_has_an_example(contexts):
     commands = [c for c in contexts if not isinstance(c.command, click.Group)]
-    lacking = {c.command_path.removeprefix("wherry ") for c in commands if not examples(c)}
+    lacking = {c.command_path.removeprefix("wherry ") for c in commands if not example_lines(c)}
     assert lacking <= PROCESSES.keys()
 
 
@@ -52,7 +52,7 @@ def test_examples_have_only_their_commands_flags_and_all_required_ones(contexts)
         params = context.command.params + (up.params if context.info_name == "install" else [])
         known = {flag for param in params for flag in param.opts + param.secondary_opts}
         required = [p.opts for p in params if p.required and isinstance(p, click.Option)]
-        for line in examples(context):
+        for line in example_lines(context):
             words = shlex.split(line.partition(context.command_path)[2].partition(" -- ")[0])
             used = {word for word in words if re.match("-+[a-z]", word)}
             assert used <= known, line
@@ -116,7 +116,7 @@ def test_docs_refuses_what_the_manual_lacks(page):
 
 def test_a_section_ends_at_the_next_heading_of_its_level():
     section = "## It's `b`\n```\n# a comment\n```\n### c\n"
-    assert docs.section(f"# a\n{section}## d\n", "its-b") == section
+    assert docs.extract_section(f"# a\n{section}## d\n", "its-b") == section
 
 
 def test_docs_finds_the_pages_of_the_last_release() -> None:

@@ -9,11 +9,11 @@ from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
 from wherry.cli.kubeconfig_command import command
-from wherry.cli.up import _in_kubeconfig
+from wherry.cli.up import _temporary_context
 from wherry.client.kubeconfig import load, user_files
-from wherry.machine.init import Cluster, initialise
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 
 THEIRS = """\
 apiVersion: v1
@@ -39,8 +39,8 @@ users:
 def cluster(tmp_path: Path) -> Path:
     """The data directory of a master."""
     path = tmp_path / "data"
-    here = (Host("m", "127.0.0.1"),)
-    initialise(Cluster(path, here, here), now_s=1_790_000_000.0)
+    here = (ClusterHost("m", "127.0.0.1"),)
+    initialise_cluster(ClusterInitOptions(path, here, here), now_s=1_790_000_000.0)
     return path
 
 
@@ -153,7 +153,7 @@ def test_the_current_context_is_set_and_unset_in_the_first_file_that_has_one(
 
 @pytest.mark.usefixtures("two_files")
 def test_wherry_up_sets_the_current_context_there_too(cluster: Path, config: Path) -> None:
-    with _in_kubeconfig("dev", cluster):
+    with _temporary_context("dev", cluster):
         assert load().server == "https://127.0.0.1:6443"
     assert "dev" not in config.read_text()
 

@@ -11,13 +11,13 @@ import pytest
 from support.ports import claim_row
 from wherry.api.errors import ConfigError
 from wherry.cli.up import command
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, format_machine
-from wherry.machine.plan import PORTS, Machine, ports_from
-from wherry.machine.preflight import check, check_ports, parse_endpoint, why_no_runtime
-from wherry.machine.up.node import settle_certificates
+from wherry.machine.plan import PORTS, MachineConfig, ports_from
+from wherry.machine.preflight import check_ports, parse_endpoint, run_preflight, why_no_runtime
+from wherry.machine.up.node import finish_interrupted_renewal
 
-JOINED = JoinedMachine(Host("n1", "10.0.0.11"), ("10.0.0.1:6444", "10.0.0.2:6444"))
+JOINED = JoinedMachine(ClusterHost("n1", "10.0.0.11"), ("10.0.0.1:6444", "10.0.0.2:6444"))
 
 
 def flags(*arguments: object) -> dict[str, Any]:
@@ -71,9 +71,9 @@ def test_a_configuration_file_is_read_strictly(tmp_path: Path, text: str, said: 
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    return Machine(
-        host=Host("n1", "127.0.0.1"),
+def machine(tmp_path: Path) -> MachineConfig:
+    return MachineConfig(
+        host=ClusterHost("n1", "127.0.0.1"),
         directory=tmp_path,
         ports=ports_from(claim_row(len(PORTS))),
         roles=frozenset({"node"}),
@@ -81,7 +81,7 @@ def machine(tmp_path: Path) -> Machine:
     )
 
 
-def test_a_port_is_missed_only_by_who_needs_it(machine: Machine) -> None:
+def test_a_port_is_missed_only_by_who_needs_it(machine: MachineConfig) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", machine.ports["secure"]))
         taken.listen()
@@ -118,11 +118,11 @@ def test_a_runtime_that_does_not_run_is_named(tmp_path: Path) -> None:
         assert why_no_runtime(f"unix://{path}") == ""
 
 
-def test_a_machine_that_never_joined_is_told_to(machine: Machine) -> None:
+def test_a_machine_that_never_joined_is_told_to(machine: MachineConfig) -> None:
     with pytest.raises(ConfigError, match=r"ca\.crt is missing: .* run 'wherry join TOKEN"):
-        check(replace(machine, runtime="hollow"))
+        run_preflight(replace(machine, runtime="hollow"))
     with pytest.raises(ConfigError, match=r"agent-n1\.crt is missing: .* run 'wherry join TOKEN"):
-        settle_certificates(machine)
+        finish_interrupted_renewal(machine)
 
 
 def test_parts_to_disable_may_have_the_names_of_k3s(tmp_path: Path) -> None:

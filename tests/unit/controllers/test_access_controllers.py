@@ -43,7 +43,7 @@ def play(controller: str, story) -> None:
 def test_every_controller_has_a_role() -> None:
     for account in {row.service_account for row in CONTROLLERS} - {""}:
         user = User(f"system:serviceaccount:kube-system:{account}")
-        assert default_rbac().rules(user, "kube-system"), account
+        assert default_rbac().rules_for_user(user, "kube-system"), account
 
 
 async def role(w: World, name: str, *resources: str, into: str = "", gathers: bool = False) -> None:
@@ -91,7 +91,7 @@ def test_a_token_is_valid_while_its_secret_holds_it() -> None:
         user = await who.authenticate(None, first["token"])
         assert user.name == "system:serviceaccount:default:robot"
         with pytest.raises(UnauthorizedError, match="invalid for the target audiences"):
-            await who.review(first["token"], ["vault"])
+            await who.review_token(first["token"], ["vault"])
 
         await w.api.patch(SECRET, "ci", orjson.dumps({"data": {"token": None}}), "default")
         second = await data()

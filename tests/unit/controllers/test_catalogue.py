@@ -20,7 +20,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.control.driver import Driver
 from wherry.controllers.caches import SharedInformers
-from wherry.controllers.catalogue import CONTROLLERS, choose
+from wherry.controllers.catalogue import CONTROLLERS, select_controllers
 from wherry.controllers.command import command
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.node.ipam import PodRange
@@ -46,7 +46,7 @@ PAGE = ROOT / "docs" / "new-controller.md"
 def test_which_controllers_run(words: list[str], chosen: set[str] | None) -> None:
     if chosen is None:
         chosen = ALL - {"node-lifecycle-controller", "taint-eviction-controller"}
-    assert {row.name for row in choose(words)} == chosen
+    assert {row.name for row in select_controllers(words)} == chosen
 
 
 @pytest.mark.parametrize("word", ["deployments", "-deployments", "-*", "-"])

@@ -196,7 +196,7 @@ def play(server: Any, story: Story, *, agent: bool = True, **config: Any) -> Non
                 acting_as=rights.acting_as,
             )
             tasks = [group.create_task(cluster.mirror.run()), group.create_task(manager.run())]
-            await eventually(lambda: manager.not_ready() is None)
+            await eventually(lambda: manager.why_not_ready() is None)
             if agent:
                 tasks.append(group.create_task(cluster.agent()))
             await story(cluster)
@@ -691,10 +691,10 @@ def test_it_is_ready_when_its_caches_are(elect: bool) -> None:
         clock = VirtualClock()
         config = ControllerManagerConfig(identity="test", leader_elect=elect)
         manager = ControllerManager(config, FakeApi(clock), clock=clock, rng=Random(1))
-        assert manager.not_ready()
+        assert manager.why_not_ready()
         async with asyncio.TaskGroup() as group:
             task = group.create_task(manager.run())
-            await eventually(lambda: manager.not_ready() is None)
+            await eventually(lambda: manager.why_not_ready() is None)
             task.cancel()
 
     run(main())

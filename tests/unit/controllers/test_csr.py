@@ -25,23 +25,28 @@ from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
-from wherry.apiserver.serving.names import keep_names
+from wherry.apiserver.serving.names import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.certificates import cleaner
-from wherry.controllers.certificates.policy import Order, judge, lifetime_s, order
+from wherry.controllers.certificates.policy import (
+    CertificateOrder,
+    certificate_to_issue,
+    judge_node_csr,
+    lifetime_s,
+)
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.layout import Host, identities
+from wherry.machine.layout import ClusterHost, certificate_subjects
 from wherry.pki.bundle import subject_of
+from wherry.pki.certificates import certificate_hosts as hosts_of
 from wherry.pki.certificates import create_ca, create_key, identity, issue
-from wherry.pki.certificates import hosts as hosts_of
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
-from wherry.pki.request import belongs, create_request, signed_by, validity
+from wherry.pki.request import create_request, matches_private_key, signed_by, validity
 from wherry.pki.subject import Subject
-from wherry.store.rpc.net import Identity
-from wherry.store.rpc.server import may_use
+from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.server import may_use_store
 
 KEY = create_key()
 JOINING = User("system:bootstrap:abcdef", ("system:bootstrappers", "system:authenticated"))
@@ -182,7 +187,7 @@ def hosts(*more: str, name: str = "n1") -> Subject:
 def test_who_may_have_what(
     user: User, subject: Subject, more: dict[str, Any], decision: str | None
 ) -> None:
-    verdict = judge(seen(request(user, subject, **more)), RESERVED)
+    verdict = judge_node_csr(seen(request(user, subject, **more)), RESERVED)
     if decision is None:
         assert verdict is None
     elif decision == "Approved":
@@ -212,32 +217,36 @@ def test_who_may_have_what(
 def test_an_approval_makes_no_request_another_signers(
     subject: Subject, more: dict[str, Any], said: str
 ) -> None:
-    answer = order(seen(request(ADMIN, subject, **more)), RESERVED)
+    answer = certificate_to_issue(seen(request(ADMIN, subject, **more)), RESERVED)
     if said:
         assert isinstance(answer, str)
         assert said in answer
     else:
-        assert isinstance(answer, Order)
+        assert isinstance(answer, CertificateOrder)
         assert (answer.subject.user, answer.subject.groups) == (subject.user, subject.groups)
         assert set(answer.subject.hosts) == set(subject.hosts)
         assert answer.subject.server == subject.server
 
 
 def test_wherry_init_gives_no_worker_a_host_of_the_api_servers() -> None:
-    m1, n1 = Host("m1", "10.0.0.1"), Host("n1.example.org", "10.0.0.11")
-    made = identities([m1], [m1, n1], service_ip="10.96.0.1", sans=["*.example.org"])
+    m1, n1 = ClusterHost("m1", "10.0.0.1"), ClusterHost("n1.example.org", "10.0.0.11")
+    made = certificate_subjects([m1], [m1, n1], service_ip="10.96.0.1", sans=["*.example.org"])
     assert made["agent-n1.example.org"].hosts == ("10.0.0.11",)
     assert made["agent-m1"] == node_subject("m1", "10.0.0.1")
 
 
 @pytest.mark.parametrize("signer", [API_CLIENT, SIGNER])
 def test_no_signer_gives_out_a_subject_that_the_store_trusts(signer: str) -> None:
-    subjects = identities([Host("m1", "10.0.0.1")], [], service_ip="10.96.0.1").values()
+    subjects = certificate_subjects(
+        [ClusterHost("m1", "10.0.0.1")], [], service_ip="10.96.0.1"
+    ).values()
     parts = [Subject(s.user) for s in subjects] + [Subject("jane", s.groups) for s in subjects]
-    trusted = [s for s in parts if may_use(Identity(s.user, s.groups))]
+    trusted = [s for s in parts if may_use_store(PeerIdentity(s.user, s.groups))]
     assert {"system:apiserver", "system:store", "jane"} == {s.user for s in trusted}
     for subject in trusted:
-        assert isinstance(order(seen(request(ADMIN, subject, signer=signer)), RESERVED), str)
+        assert isinstance(
+            certificate_to_issue(seen(request(ADMIN, subject, signer=signer)), RESERVED), str
+        )
 
 
 @pytest.mark.parametrize(
@@ -269,7 +278,7 @@ def test_how_long_it_lasts(
 )
 def test_how_long_a_request_is_kept(status: dict[str, Any], kept_s: int) -> None:
     body = {"metadata": meta("x"), "status": status}  # made a minute before NOW
-    assert cleaner.until(seen(body)) == NOW - 60 + kept_s
+    assert cleaner.deletable_after(seen(body)) == NOW - 60 + kept_s
 
 
 # -- the loops, on the real registry ----------------------------------------------------------
@@ -298,11 +307,11 @@ async def serve(w: World, address: str, certificate: Path | None) -> None:
     """Run an API server with this certificate for a while."""
     with suppress(TimeoutError):
         async with asyncio.timeout(10):
-            await keep_names(w.registry, address, 6443, certificate)
+            await sync_certificate_names(w.registry, address, 6443, certificate)
 
 
-def master(directory: Path, host: Host, *sans: str) -> Path:
-    subject = identities([host], [], service_ip="10.96.0.1", sans=sans)["apiserver"]
+def master(directory: Path, host: ClusterHost, *sans: str) -> Path:
+    subject = certificate_subjects([host], [], service_ip="10.96.0.1", sans=sans)["apiserver"]
     (directory / host.name).write_bytes(issue(CA, subject, now_s=EPOCH_S).certificate)
     return directory / host.name
 
@@ -331,7 +340,7 @@ def test_a_joining_node_gets_its_certificate() -> None:
             assert types(status) == ["Approved"]
             certificate = base64.b64decode(status["certificate"])
             assert identity(certificate) == ("system:node:n1", ("system:nodes",))
-            assert belongs(certificate, KEY)
+            assert matches_private_key(certificate, KEY)
             now = w.clock.now()
             assert signed_by(certificate, CA.certificate, now_s=now)
             assert now + 7190 < validity(certificate)[1] <= now + 7200
@@ -385,8 +394,8 @@ def test_no_node_serves_at_a_masters_address() -> None:
 def test_no_node_gets_a_host_of_any_master_also_of_a_stopped_one(
     tmp_path: Path, user: User, subject: Subject, served: tuple[str, ...] | None
 ) -> None:
-    first = master(tmp_path, Host("m1", "10.0.0.1"), "K8s.example.org.")
-    second = master(tmp_path, Host("m2", "10.0.0.2"), "192.0.2.7")
+    first = master(tmp_path, ClusterHost("m1", "10.0.0.1"), "K8s.example.org.")
+    second = master(tmp_path, ClusterHost("m2", "10.0.0.2"), "192.0.2.7")
 
     async def run(w: World) -> None:
         addresses = [{"type": "InternalIP", "address": "192.0.2.7"}]
@@ -453,7 +462,7 @@ def approved(subject: Subject, tmp_path: Path, **more: Any) -> bytes | str:
                 SERVICE, "default", name=name, spec={"clusterIP": ip, "ports": [{"port": 443}]}
             )
         async with managed(w):
-            await serve(w, "10.0.0.2", master(tmp_path, Host("m2", "10.0.0.2"), "*.lb.test"))
+            await serve(w, "10.0.0.2", master(tmp_path, ClusterHost("m2", "10.0.0.2"), "*.lb.test"))
             assert await answer(w, JOINING, subject, **more) == {}
             obj = await w.get(CSR, "x")
             obj["status"] = {"conditions": [{"type": "Approved", "status": "True"}]}
@@ -524,7 +533,9 @@ def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
     ],
 )
 def test_the_kubelet_signers_say_why_they_refuse(signer: str, changes: Any, why: str) -> None:
-    assert why in order(seen(request(ADMIN, replace(MINIO, **changes), signer=signer)), RESERVED)
+    assert why in certificate_to_issue(
+        seen(request(ADMIN, replace(MINIO, **changes), signer=signer)), RESERVED
+    )
 
 
 def test_a_kubelets_client_certificate_is_signed_once_approved(tmp_path: Path) -> None:
@@ -550,7 +561,7 @@ def test_a_client_certificate_has_all_names_of_its_request(tmp_path: Path) -> No
 
 
 def test_a_request_that_cannot_be_encoded_fails(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("wherry.controllers.certificates.policy._hosts", lambda _: ("ä",))
+    monkeypatch.setattr("wherry.controllers.certificates.policy._requested_hosts", lambda _: ("ä",))
     assert approved(MINIO, tmp_path, signer=SERVING).startswith("cannot sign: ")
 
 

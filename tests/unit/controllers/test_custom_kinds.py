@@ -81,7 +81,9 @@ def test_an_owner_is_absent_only_if_a_server_that_knows_its_kind_says_so() -> No
         assert await left(w, kinds.SECRET) == ["early"]
         await define(w)
         assert await left(w, kinds.SECRET) == []
-        w.registry.catalogue.remove(w.registry.catalogue.of(V1))  # as on a server that lags
+        w.registry.catalogue.remove(
+            w.registry.catalogue.resource_for(V1)
+        )  # as on a server that lags
         ghost["metadata"] = {"name": "y", "uid": "2"}
         await make(w, "late", kinds.SECRET, metadata=owned_by(ghost))
         assert await left(w, kinds.SECRET) == ["late"]

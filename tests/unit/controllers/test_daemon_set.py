@@ -11,8 +11,17 @@ from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import Node, Pod
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create
-from wherry.controllers.daemon_set.controller import Backoff, hash_of, reconcile
-from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
+from wherry.controllers.daemon_set.controller import (
+    FailedPodBackoff,
+    reconcile,
+    revision_hash_label,
+)
+from wherry.controllers.daemon_set.pod import (
+    NodeFit,
+    build_daemon_pod,
+    compile_node_fit,
+    target_node,
+)
 from wherry.controllers.views import DaemonSet
 
 OLD, NEW = revision(DAEMON_SET, 1, "nginx:1"), revision(DAEMON_SET, 2, "nginx:2")
@@ -30,16 +39,16 @@ def rolling(**bounds: int | str) -> Json:
 
 
 def new(name: str, on: str, **fields: Any) -> Pod:
-    return owned("DaemonSet", name, hash_of(NEW), node=on, **fields)
+    return owned("DaemonSet", name, revision_hash_label(NEW), node=on, **fields)
 
 
 def old(name: str, on: str, **fields: Any) -> Pod:
-    return owned("DaemonSet", name, hash_of(OLD), node=on, **fields)
+    return owned("DaemonSet", name, revision_hash_label(OLD), node=on, **fields)
 
 
 def waiting(name: str, meant_for: str) -> Pod:
     """Return a pod that no scheduler has bound."""
-    made = daemon_pod(daemon_set(), meant_for, hash_of(NEW))
+    made = build_daemon_pod(daemon_set(), meant_for, revision_hash_label(NEW))
     return view(Pod, {**made, "metadata": {**made["metadata"], **meta(name)}})
 
 
@@ -244,15 +253,15 @@ def test_a_failed_pod_is_replaced_later_and_later() -> None:
     failed, others = new("a", "n1", phase="Failed"), (new("b", "n2"), new("c", "n3"))
     held = decide(daemon_set(), failed, *others, wait_s=lambda _: 8.0)
     assert (brief(held.actions), held.again_s) == ([], 8.0)
-    backoff, key, now = Backoff(), ("web", "n1"), NOW
+    backoff, key, now = FailedPodBackoff(), ("web", "n1"), NOW
     waits = []
     for _ in range(12):
-        waits.append(wait_s := backoff.wait_s(key, now))
+        waits.append(wait_s := backoff.remaining_s(key, now))
         now += max(0, wait_s)
-        backoff.replaced(key, now)
+        backoff.record_replacement(key, now)
     assert waits == [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 900]
-    backoff.replaced(("web", "n2"), now + 1800)
-    assert backoff.wait_s(key, now + 1800) == 0
+    backoff.record_replacement(("web", "n2"), now + 1800)
+    assert backoff.remaining_s(key, now + 1800) == 0
 
 
 def test_a_daemon_is_meant_for_one_node_and_tolerates_what_befalls_it() -> None:
@@ -264,7 +273,7 @@ def test_a_daemon_is_meant_for_one_node_and_tolerates_what_befalls_it() -> None:
     prefer = {"preferredDuringSchedulingIgnoredDuringExecution": []}
     with_spec = template()
     with_spec["spec"] |= {"tolerations": own, "affinity": {"nodeAffinity": prefer}}
-    made = daemon_pod(daemon_set(template=with_spec), "n7", "abc")
+    made = build_daemon_pod(daemon_set(template=with_spec), "n7", "abc")
     assert made["metadata"]["labels"] == {"app": "web", "controller-revision-hash": "abc"}
     assert made["metadata"]["generateName"] == "web-"
     assert target_node(view(Pod, made)) == "n7"
@@ -300,13 +309,13 @@ TERM = {
 @pytest.mark.parametrize(
     ("spec", "at", "want"),
     [
-        ({}, node("n1"), Fit(wanted=True, may_stay=True)),
-        ({"nodeName": "n2"}, node("n1"), Fit(wanted=False, may_stay=False)),
-        ({"nodeSelector": {"disk": "ssd"}}, node("n1"), Fit(wanted=False, may_stay=False)),
+        ({}, node("n1"), NodeFit(wanted=True, may_stay=True)),
+        ({"nodeName": "n2"}, node("n1"), NodeFit(wanted=False, may_stay=False)),
+        ({"nodeSelector": {"disk": "ssd"}}, node("n1"), NodeFit(wanted=False, may_stay=False)),
         (
             {"nodeSelector": {"disk": "ssd"}},
             node("n1", disk="ssd"),
-            Fit(wanted=True, may_stay=True),
+            NodeFit(wanted=True, may_stay=True),
         ),
         (
             {
@@ -315,24 +324,24 @@ TERM = {
                 }
             },
             node("n2"),
-            Fit(wanted=False, may_stay=False),
+            NodeFit(wanted=False, may_stay=False),
         ),
-        ({}, node("n1", ("k", "PreferNoSchedule")), Fit(wanted=True, may_stay=True)),
+        ({}, node("n1", ("k", "PreferNoSchedule")), NodeFit(wanted=True, may_stay=True)),
         (
             {},
             node("n1", ("node.kubernetes.io/network-unavailable", "NoSchedule")),
-            Fit(wanted=False, may_stay=True),
+            NodeFit(wanted=False, may_stay=True),
         ),
         (
             {"hostNetwork": True},
             node("n1", ("node.kubernetes.io/network-unavailable", "NoSchedule")),
-            Fit(wanted=True, may_stay=True),
+            NodeFit(wanted=True, may_stay=True),
         ),
-        ({}, node("n1", ("node.kubernetes.io/unschedulable", "NoSchedule")), Fit(True, True)),
+        ({}, node("n1", ("node.kubernetes.io/unschedulable", "NoSchedule")), NodeFit(True, True)),
     ],
 )
-def test_where_a_daemon_belongs(spec: Json, at: Node, want: Fit) -> None:
-    assert fitting({"spec": spec})(at) == want
+def test_where_a_daemon_belongs(spec: Json, at: Node, want: NodeFit) -> None:
+    assert compile_node_fit({"spec": spec})(at) == want
 
 
 def test_bursts_are_bounded() -> None:

@@ -22,12 +22,12 @@ from wherry.controllers.deployment.revision import (
     MAX_REPLICAS,
     REVISION,
     REVISION_HISTORY,
-    find_new,
+    find_new_replica_set,
     next_revision,
 )
 from wherry.controllers.views import Deployment, ReplicaSet
-from wherry.controllers.workload.template import HASH_LABEL, normalized, template_hash
-from wherry.kinds.rules.names import dns1123_subdomain
+from wherry.controllers.workload.template import HASH_LABEL, normalize_template, template_hash
+from wherry.kinds.rules.names import dns1123_subdomain_errors
 
 
 def deployment(replicas: int = 10, image: str = "v1", **fields: Any) -> Deployment:
@@ -134,7 +134,7 @@ def test_a_deployment_without_replicas_names_its_replica_set_when_it_is_done() -
 )
 def test_equal_templates_have_equal_hashes(other: Json) -> None:
     base = {"metadata": {"labels": {"app": "web"}}, "spec": {"a": [1, {}]}}
-    assert normalized(other) == normalized(base)
+    assert normalize_template(other) == normalize_template(base)
     assert template_hash(other) == template_hash(base)
 
 
@@ -146,8 +146,8 @@ def test_hashes_differ_by_template_and_by_collision_count() -> None:
 
 def test_the_new_set_is_found_by_its_template_the_oldest_first() -> None:
     sets = [replica_set("v1", 1, age_s=5), replica_set("v1", 1, age_s=50), replica_set("v2", 1)]
-    assert find_new(deployment(), sets) is sets[1]
-    assert find_new(deployment(image="v3"), sets) is None
+    assert find_new_replica_set(deployment(), sets) is sets[1]
+    assert find_new_replica_set(deployment(image="v3"), sets) is None
 
 
 @pytest.mark.parametrize("name", ["a" * 253, "a." * 126 + "a", "aa." + "a." * 124 + "aa"])
@@ -155,7 +155,7 @@ def test_the_set_of_a_deployment_with_the_longest_name_has_a_valid_one(name: str
     d = deployment()
     result = reconcile(replace(d, metadata=replace(d.metadata, name=name)), [], now=NOW)
     [made] = [a.body["metadata"]["name"] for a in result.actions if isinstance(a, Create)]
-    assert not dns1123_subdomain(made)
+    assert not dns1123_subdomain_errors(made)
     assert made.startswith(name[:240])
     assert made.endswith(f"-{template_hash(template('v1'))}")
 
@@ -327,7 +327,7 @@ def test_sizes(case: Case) -> None:
 def test_bounds(
     surge: int | str, unavailable: int | str, replicas: int, want: tuple[int, int]
 ) -> None:
-    got = rollout.bounds_of(deployment(replicas, **rolling(surge, unavailable)))
+    got = rollout.rolling_update_bounds(deployment(replicas, **rolling(surge, unavailable)))
     assert (got.max_surge, got.max_unavailable) == want
 
 
@@ -581,7 +581,7 @@ def test_a_rolling_update_keeps_its_promises_at_every_step(
 ) -> None:
     world = World(deployment(replicas, **rolling(surge, unavailable)))
     world.settle()
-    limits = rollout.bounds_of(world.d)
+    limits = rollout.rolling_update_bounds(world.d)
     assert world.available == replicas
     for what, n in [("image", 1), *story]:
         match what:
@@ -597,7 +597,7 @@ def test_a_rolling_update_keeps_its_promises_at_every_step(
         assert len(world.all_pods()) <= replicas + limits.max_surge
     world.change_image("v4")
     world.settle()
-    new = find_new(world.d, world.sets.values())
+    new = find_new_replica_set(world.d, world.sets.values())
     assert new is not None
     assert world.available == replicas == len(world.pods[new.metadata.name])
     assert len(world.all_pods()) == replicas

@@ -8,12 +8,16 @@ from support.objects.workloads import NOW, Json, meta, owner, pod, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.control.framework import Emit, Patch, Result
-from wherry.controllers.policy.disruption import DELETION_TIMEOUT_S, Scale, reconcile
+from wherry.controllers.policy.disruption import DELETION_TIMEOUT_S, WorkloadScale, reconcile
 from wherry.controllers.views import DisruptionBudget
 from wherry.controllers.workload import pod_disruption
 
 SELECTOR = {"matchLabels": {"app": "web"}}
-SCALES = {"uid-rs": Scale("uid-d", 4), "uid-old": Scale("uid-d", 4), "uid-rc": Scale("uid-rc", 3)}
+SCALES = {
+    "uid-rs": WorkloadScale("uid-d", 4),
+    "uid-old": WorkloadScale("uid-d", 4),
+    "uid-rc": WorkloadScale("uid-rc", 3),
+}
 
 
 def budget(status: Json | None = None, **spec: Any) -> DisruptionBudget:
@@ -137,7 +141,9 @@ def test_a_mark_that_no_deletion_follows_is_reset_and_can_be_set_again() -> None
     assert pod_disruption.reconcile(target(), NOW + 20) == Result(again_s=100)
     [reset] = patch_of(pod_disruption.reconcile(target(), NOW + 120))["conditions"]
     assert (reset["status"], reset.get("reason")) == ("False", None)
-    [again] = pod_disruption.mark(target("False"), ("Why", ""), NOW).body["status"]["conditions"]
+    [again] = pod_disruption.disruption_target_patch(target("False"), ("Why", ""), NOW).body[
+        "status"
+    ]["conditions"]
     assert (again["status"], again["reason"]) == ("True", "Why")
 
 

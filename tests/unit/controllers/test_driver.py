@@ -28,11 +28,11 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Run,
     Source,
-    Telling,
     own_key,
 )
 from wherry.controllers.caches import SharedInformers
@@ -145,7 +145,9 @@ async def put(api: FakeApi, name: str = "c") -> None:
 
 
 REF = {"kind": "ConfigMap", "namespace": "default", "name": "c", "uid": "u"}
-TELLING = Telling(REF, ("Made", "Created pod: {name}"), ("NotMade", "Error creating: {error}"))
+TELLING = OutcomeEvents(
+    REF, ("Made", "Created pod: {name}"), ("NotMade", "Error creating: {error}")
+)
 
 
 def a_pod(count: int = 1, name: str = "p") -> Create:

@@ -19,7 +19,7 @@ from wherry.controllers.endpoints.slices import (
     HEADLESS,
     MANAGED_BY,
     MANAGER,
-    PodMemo,
+    PerPodCache,
 )
 from wherry.controllers.views import Endpoints, EndpointSlice
 
@@ -270,7 +270,7 @@ def test_the_memo_changes_no_decision() -> None:
     plain, near = service(), service(trafficDistribution="PreferSameZone", ports=[{"port": 1}])
     a, b, sick = backend("a"), backend("b", "10.0.0.2"), backend("b", "10.0.0.2", ready=False)
     node = view(Node, {"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z"}}})
-    of_slices, of_object = PodMemo[Any](), PodMemo[Any]()
+    of_slices, of_object = PerPodCache[Any](), PerPodCache[Any]()
     for web, pods, nodes in (
         (plain, [a, b], {}),
         (plain, [sick, a], {}),

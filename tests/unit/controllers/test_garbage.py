@@ -32,7 +32,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.control.driver import Driver
 from wherry.control.framework import Action, Delete, Emit, Patch
-from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, discovered
+from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, kinds_served_by
 from wherry.controllers.caches import SharedInformers
 from wherry.controllers.garbage.collector import (
     FOREGROUND,
@@ -228,12 +228,12 @@ def test_aggregated_kinds_have_their_preferred_version_and_outlast_an_outage() -
         return AggregatedApi(ObjectMeta(), "a.test", version, resources)
 
     every = ("delete", "list", "watch")
-    first = discovered([api("v3", "get"), api("v2", *every), api("v1", *every)])["a.test/F"]
-    assert first.served() == Kind("a.test", "v2", "F", "fs")
-    away = discovered([api("v2")], [first])["a.test/F"]
-    assert away.served() == first.served()
+    first = kinds_served_by([api("v3", "get"), api("v2", *every), api("v1", *every)])["a.test/F"]
+    assert first.usable_kind() == Kind("a.test", "v2", "F", "fs")
+    away = kinds_served_by([api("v2")], [first])["a.test/F"]
+    assert away.usable_kind() == first.usable_kind()
     assert away.metadata.resource_version != first.metadata.resource_version
-    assert discovered([], [away]) == {}
+    assert kinds_served_by([], [away]) == {}
 
 
 class Listed(Late):

@@ -9,7 +9,13 @@ from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.history import read, record, revision_name, surplus, template_of
+from wherry.controllers.workload.history import (
+    ensure_current_revision,
+    prune_old_revisions,
+    revision_name,
+    revision_template,
+    split_revisions,
+)
 
 OWNER = view(ObjectMeta, meta("web", annotations={"kubernetes.io/change-cause": "first"}))
 HASH = "controller-revision-hash"
@@ -22,8 +28,10 @@ def revision(number: int, image: str, name: str = "", **metadata: Any) -> Contro
 
 
 def written(wanted: Json, *revisions: ControllerRevision, collisions: int = 0) -> Action | None:
-    history = read(wanted, revisions)
-    return record(DAEMON_SET, OWNER, wanted, history, hash_label=HASH, collision_count=collisions)
+    history = split_revisions(wanted, revisions)
+    return ensure_current_revision(
+        DAEMON_SET, OWNER, wanted, history, hash_label=HASH, collision_count=collisions
+    )
 
 
 def test_a_new_template_gets_a_revision_after_all_others() -> None:
@@ -37,7 +45,7 @@ def test_a_new_template_gets_a_revision_after_all_others() -> None:
     assert made.metadata.labels["app"] == "web"
     assert made.metadata.annotations == {"kubernetes.io/change-cause": "first"}
     assert action.body["metadata"]["ownerReferences"] == [owner("DaemonSet", "web")]
-    assert template_of(made) == template("nginx:3")
+    assert revision_template(made) == template("nginx:3")
     assert made.data["spec"]["template"]["$patch"] == "replace"  # kubectl sends it as it is
     assert written(template("nginx:3"), made) is None
 
@@ -55,7 +63,7 @@ def test_another_collision_count_is_another_name() -> None:
 
 
 def test_of_two_revisions_of_one_template_the_newer_is_current_and_neither_is_old() -> None:
-    history = read(template("nginx:1"), [revision(3, "nginx:1"), revision(1, "nginx:1")])
+    history = split_revisions(template("nginx:1"), [revision(3, "nginx:1"), revision(1, "nginx:1")])
     assert history.current is not None
     assert history.current.revision == 3
     assert (len(history.same), history.old) == (2, [])
@@ -63,10 +71,10 @@ def test_of_two_revisions_of_one_template_the_newer_is_current_and_neither_is_ol
 
 def test_the_oldest_unused_revisions_beyond_the_limit_go() -> None:
     revisions = [revision(n, f"nginx:{n}") for n in (5, 3, 1, 4, 2)]
-    history = read(template("nginx:5"), revisions)
+    history = split_revisions(template("nginx:5"), revisions)
 
     def gone(limit: int) -> list[str]:
-        actions = surplus(history, {"r1"}, limit)
+        actions = prune_old_revisions(history, {"r1"}, limit)
         return [a.name for a in actions if isinstance(a, Delete)]
 
     assert gone(2) == ["r2"]

@@ -28,8 +28,8 @@ from wherry.control.framework import Emit, Patch, Result
 from wherry.controllers.autoscaler.controller import (
     AutoscalerConfig,
     HorizontalPodAutoscalerController,
-    Memory,
-    Target,
+    ScaleTarget,
+    ScalingHistory,
     reconcile,
 )
 from wherry.controllers.autoscaler.scaling_rules import Recommendation
@@ -93,12 +93,12 @@ def hpa(*metrics: Json, **status: Any) -> HorizontalPodAutoscaler:
     return view(HorizontalPodAutoscaler, {"metadata": meta("web"), "spec": spec, "status": status})
 
 
-def target(replicas: int, used: int | None = None, selector: str = "app=web") -> Target:
+def target(replicas: int, used: int | None = None, selector: str = "app=web") -> ScaleTarget:
     """Return the Scale of as many pods that use so many thousandths of a CPU, and 1 MiB."""
     names = [f"p{at}" for at in range(replicas)]
     started = {"phase": "Running", "startTime": format_time(NOW - 4000)}
     shown = {"spec": {"replicas": replicas}, "status": {"selector": selector}}
-    return Target(
+    return ScaleTarget(
         view(Scale, shown),
         [pod(name, ready_for_s=3000, status=started) for name in names],
         [] if used is None else [usage(name, used) for name in names],
@@ -114,12 +114,12 @@ def usage(name: str, thousandths: int) -> PodMetrics:
 
 def decide(
     scaler: HorizontalPodAutoscaler,
-    seen: Target,
+    seen: ScaleTarget,
     *,
-    memory: Memory | None = None,
+    memory: ScalingHistory | None = None,
     failure: str = "",
 ) -> Result:
-    known = memory or Memory([Recommendation(9, NOW - 600)])
+    known = memory or ScalingHistory([Recommendation(9, NOW - 600)])
     failed = {at: NO_ADAPTER.get(metric.type, ()) for at, metric in enumerate(scaler.spec.metrics)}
     seen = replace(seen, readings=failed)
     return reconcile(scaler, seen, known, config=AutoscalerConfig(), failure=failure, now=NOW)
@@ -143,7 +143,7 @@ def brief(result: Result) -> tuple[list[str], Json]:
 @dataclass(frozen=True)
 class Case:
     id: str
-    target: Target
+    target: ScaleTarget
     want: list[str]
     """Events and actions."""
     conditions: list[str]
@@ -167,7 +167,7 @@ CASES = [
     Case("switched off", target(0), [], ["+SucceededGetScale", "-ScalingDisabled"], 0),
     Case(
         "no workload",
-        Target('deployments.apps "web" not found'),
+        ScaleTarget('deployments.apps "web" not found'),
         ['FailedGetScale: deployments.apps "web" not found'],
         ["-FailedGetScale"],
     ),
@@ -264,7 +264,7 @@ def test_the_status_says_what_the_metrics_are_and_is_written_once() -> None:
 
 
 def test_a_new_leader_begins_with_what_there_is() -> None:
-    memory = Memory()
+    memory = ScalingHistory()
     assert brief(decide(hpa(), target(6, 100), memory=memory))[0] == []
     assert [r.replicas for r in memory.recent] == [6, 2]
 

@@ -21,8 +21,8 @@ from wherry.api.kinds import (
 from wherry.client.events import EventRecorder
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.manifests.applier import NAME, RETRY_S, Manifests, record_name
-from wherry.controllers.manifests.file import ManifestError, parse
+from wherry.controllers.manifests.applier import NAME, RETRY_S, ManifestApplier, record_name
+from wherry.controllers.manifests.file import ManifestError, parse_manifests
 
 TWO = """\
 # a shop
@@ -58,7 +58,7 @@ ITEM = '{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "w\
     ],
 )
 def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> None:
-    assert [(each.line, str(each.identity)) for each in parse(data)] == want
+    assert [(each.line, str(each.identity)) for each in parse_manifests(data)] == want
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> 
 def test_a_broken_file_names_the_line(text: str, why: str) -> None:
     data = text.encode() if "é" not in text else b"a: \xc3\xa9\nb: \xe9"
     with pytest.raises(ManifestError) as raised:
-        parse(data)
+        parse_manifests(data)
     assert str(raised.value) == why
 
 
@@ -125,7 +125,7 @@ def play(directory: Path, story: Story) -> None:
 
         await w.create(NAMESPACE, name="kube-system")
         events = EventRecorder(w.api, w.clock, NAME, rng=Random(1))
-        manifests = Manifests(directory, w.api, clock=w.clock, events=events)
+        manifests = ManifestApplier(directory, w.api, clock=w.clock, events=events)
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(main()) for main in (events.run, manifests.run)]
             await story(w, seen)
@@ -332,9 +332,9 @@ def test_records_of_an_earlier_leader(tmp_path: Path) -> None:
         for name in ("app.yaml", "skipped.yaml", "skipped.yaml.skip"):
             (tmp_path / name).write_text(config_map("a"))
         events = EventRecorder(w.api, w.clock, NAME, rng=Random(1))
-        manifests = Manifests(tmp_path, w.api, clock=w.clock, events=events)
-        await manifests.look()
-        await manifests.look()
+        manifests = ManifestApplier(tmp_path, w.api, clock=w.clock, events=events)
+        await manifests.scan_once()
+        await manifests.scan_once()
         assert {o["metadata"]["name"] for o in await w.objects(CONFIG_MAP)} == {
             *("a", "orphan", "paused", "remade"),
             *("manifest-app.yaml", "manifest-skipped.yaml", "manifest-mine"),
@@ -377,7 +377,7 @@ def test_the_leader_applies_them_whatever_controllers_run(tmp_path: Path) -> Non
             running = [tasks.create_task(manager.run()) for manager in (first, second)]
             await asyncio.sleep(10)
             assert (await w.get(CONFIG_MAP, "a", "default"))["data"] == {"v": "1"}
-            assert first.not_ready() is second.not_ready() is None
+            assert first.why_not_ready() is second.why_not_ready() is None
             for task in running:
                 task.cancel()
 

@@ -15,7 +15,7 @@ from wherry.client.fake import FakeApi
 from wherry.control.framework import Emit, Patch
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.node.ipam import PodRange, allocate
+from wherry.controllers.node.ipam import PodRange, allocate_pod_cidrs
 
 IPV4 = PodRange(ip_network("10.0.0.0/22"), 24)
 IPV6 = PodRange(ip_network("fd00::/48"), 64)
@@ -46,7 +46,7 @@ def node(name: str, cidrs: str = "") -> Json:
 def test_allocate(ranges: list[PodRange], taken: list[str], given: list[str]) -> None:
     nodes = [node("a"), *(node(f"n{i}", each) for i, each in enumerate(taken)), node("b")]
     found = []
-    for action in allocate(ranges, nodes).actions:
+    for action in allocate_pod_cidrs(ranges, nodes).actions:
         assert isinstance(action, Patch | Emit)
         is_event = isinstance(action, Emit)
         found.append(action.reason if is_event else " ".join(action.body["spec"]["podCIDRs"]))

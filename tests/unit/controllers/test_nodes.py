@@ -13,15 +13,22 @@ from wherry.control.framework import Delete, Emit, Patch, Result
 from wherry.controllers.garbage import podgc
 from wherry.controllers.node import taint_eviction
 from wherry.controllers.node.lifecycle import (
-    Heartbeat,
+    NodeHeartbeat,
     NodeLifecycleController,
-    awaits_eviction,
-    observe,
+    needs_no_execute_taint,
+    observe_heartbeat,
     reconcile,
 )
-from wherry.controllers.node.zones import EvictionRates, Zone, ZoneState, rate_of, state_of, survey
+from wherry.controllers.node.zones import (
+    EvictionRates,
+    ZoneNodeCounts,
+    ZoneState,
+    classify_zone,
+    count_nodes_by_zone,
+    eviction_rate,
+)
 
-FRESH, STALE = Heartbeat(("", ""), NOW - 10), Heartbeat(("", ""), NOW - 51)
+FRESH, STALE = NodeHeartbeat(("", ""), NOW - 10), NodeHeartbeat(("", ""), NOW - 51)
 
 
 def ready(status: str, reason: str = "KubeletReady") -> Json:
@@ -126,7 +133,7 @@ UNREACHABLE = {("unreachable", "NoSchedule"), ("unreachable", "NoExecute")}
     ],
 )
 def test_taints(
-    given_node: Node, heartbeat: Heartbeat, cut_off: bool, want: set[tuple[str, str]] | None
+    given_node: Node, heartbeat: NodeHeartbeat, cut_off: bool, want: set[tuple[str, str]] | None
 ) -> None:
     assert taints(reconcile(given_node, [], heartbeat, now=NOW, cut_off=cut_off)) == want
 
@@ -177,7 +184,7 @@ def test_a_deleted_node_that_a_finalizer_holds_is_still_watched() -> None:
     held = node(ready("True"))
     held = replace(held, metadata=replace(held.metadata, deletion_timestamp=format_time(NOW)))
     assert taints(reconcile(held, [], STALE, now=NOW)) == UNREACHABLE
-    assert awaits_eviction(held, silent=True)
+    assert needs_no_execute_taint(held, silent=True)
 
 
 def test_its_pods_are_not_ready_any_more() -> None:
@@ -197,12 +204,12 @@ def test_silence_is_measured_on_our_own_clock() -> None:
             Lease, {"metadata": meta("n1"), "spec": {"renewTime": format_micro_time(renewed)}}
         )
 
-    first = observe(None, node(), lease(NOW - 9999), 100.0)
+    first = observe_heartbeat(None, node(), lease(NOW - 9999), 100.0)
     assert first.seen_s == 100.0
-    assert observe(first, node(), lease(NOW - 9999), 130.0) == first
-    assert observe(first, node(), lease(NOW - 9989), 130.0).seen_s == 130.0
+    assert observe_heartbeat(first, node(), lease(NOW - 9999), 130.0) == first
+    assert observe_heartbeat(first, node(), lease(NOW - 9989), 130.0).seen_s == 130.0
     posted = node({**ready("True"), "lastHeartbeatTime": format_time(NOW)})
-    assert observe(first, posted, lease(NOW - 9999), 130.0).seen_s == 130.0
+    assert observe_heartbeat(first, posted, lease(NOW - 9999), 130.0).seen_s == 130.0
 
 
 class Ears:
@@ -307,11 +314,11 @@ def test_the_server_is_asked_before_a_node_is_given_up() -> None:
 def test_how_fast_a_zone_may_be_evicted(
     not_ready: int, nodes: int, state: ZoneState, rate: float
 ) -> None:
-    zone, well = Zone(nodes, nodes - not_ready), Zone(1, 1)
-    assert state_of(zone, 0.55) is state
-    assert rate_of(("", "a"), {("", "a"): zone, ("", "b"): well}, EvictionRates()) == rate
+    zone, well = ZoneNodeCounts(nodes, nodes - not_ready), ZoneNodeCounts(1, 1)
+    assert classify_zone(zone, 0.55) is state
+    assert eviction_rate(("", "a"), {("", "a"): zone, ("", "b"): well}, EvictionRates()) == rate
     if not zone.ready and nodes:
-        assert rate_of(("", "a"), {("", "a"): zone, ("", "b"): zone}, EvictionRates()) == 0
+        assert eviction_rate(("", "a"), {("", "a"): zone, ("", "b"): zone}, EvictionRates()) == 0
 
 
 def in_zone(name: str, zone: str, status: str = "True", **labels: str) -> Node:
@@ -329,7 +336,11 @@ def test_nodes_are_counted_by_zone() -> None:
         in_zone("4", "a", "False", **{"node.kubernetes.io/exclude-disruption": ""}),
         node(),
     ]
-    assert survey(nodes) == {("", "a"): Zone(2, 1), ("r", "a"): Zone(1, 1), ("", ""): Zone(1, 0)}
+    assert count_nodes_by_zone(nodes) == {
+        ("", "a"): ZoneNodeCounts(2, 1),
+        ("r", "a"): ZoneNodeCounts(1, 1),
+        ("", ""): ZoneNodeCounts(1, 0),
+    }
 
 
 # -- taint eviction ---------------------------------------------------------------------
@@ -374,7 +385,7 @@ def tolerating(*tolerations: Json) -> Pod:
     ],
 )
 def test_when_a_pod_must_go(tolerations: list[Json], want: float | None) -> None:
-    date = taint_eviction.evict_at(tolerating(*tolerations), [NO_EXECUTE], {})
+    date = taint_eviction.eviction_time(tolerating(*tolerations), [NO_EXECUTE], {})
     assert (None if date is None else date - NOW) == want
 
 
@@ -392,15 +403,15 @@ def test_a_pod_that_comes_to_a_tainted_node_has_its_whole_time() -> None:
     spec = {"tolerations": [{"operator": "Exists", "tolerationSeconds": 90}]}
     bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(NOW - 5)}
     scheduled = pod("p", spec=spec, status={"conditions": [bound]})
-    assert taint_eviction.evict_at(scheduled, [NO_EXECUTE], {}) == NOW + 85
+    assert taint_eviction.eviction_time(scheduled, [NO_EXECUTE], {}) == NOW + 85
     made_there = pod("p", spec=spec, creationTimestamp=format_time(NOW))
-    assert taint_eviction.evict_at(made_there, [NO_EXECUTE], {}) == NOW + 90
+    assert taint_eviction.eviction_time(made_there, [NO_EXECUTE], {}) == NOW + 90
 
 
 def test_a_taint_without_a_date_counts_from_when_it_was_seen() -> None:
     undated = replace(NO_EXECUTE, time_added=None)
     patient = tolerating({"operator": "Exists", "tolerationSeconds": 130})
-    assert taint_eviction.evict_at(patient, [undated], {("k", ""): NOW - 5}) == NOW + 125
+    assert taint_eviction.eviction_time(patient, [undated], {("k", ""): NOW - 5}) == NOW + 125
 
 
 # -- pod garbage ------------------------------------------------------------------------

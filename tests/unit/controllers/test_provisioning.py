@@ -32,10 +32,10 @@ from wherry.api.objects.storage import (
 )
 from wherry.control.driver import Pass
 from wherry.controllers.volume.provisioning import csi_parameters
-from wherry.controllers.volume.provisioning.backend import BackendError, Order
+from wherry.controllers.volume.provisioning.backend import BackendError, ProvisionRequest
 from wherry.controllers.volume.provisioning.csi import CSIBackend
-from wherry.controllers.volume.provisioning.lifecycle import Deleter, Provisioner
-from wherry.controllers.volume.provisioning.local_path import LocalPath
+from wherry.controllers.volume.provisioning.lifecycle import Provisioner, VolumeDeleter
+from wherry.controllers.volume.provisioning.local_path import LocalPathBackend
 from wherry.controllers.volume.reclaim import is_abandoned
 
 
@@ -152,7 +152,7 @@ def test_the_data_of_a_rescued_volume_is_not_deleted(rescue: str) -> None:
         caches = {VOLUME: {"v": msgspec.json.decode(seen, type=PersistentVolume)}, CLAIM: {}}
         backend = SimpleNamespace(name="disks", sources=(), indices=(), delete=AsyncMock())
         env = Pass(caches, 0.0, current=True, failure="", api=world.api)
-        await Deleter("disks", backend).reconcile("v", env)
+        await VolumeDeleter("disks", backend).reconcile("v", env)
         assert backend.delete.called == (rescue == "none")
 
     in_world(story)
@@ -197,9 +197,9 @@ def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace(use: str) ->
         key = f"csi.storage.k8s.io/{use}secret-"
         chosen = StorageClass(parameters={f"{key}name": name, f"{key}namespace": namespace})
         meta = ObjectMeta(name="data", namespace="ns", annotations={"key": "k", "bad": "../x"})
-        order = Order("pv", PersistentVolumeClaim(metadata=meta), chosen, None)
+        order = ProvisionRequest("pv", PersistentVolumeClaim(metadata=meta), chosen, None)
         assert csi_parameters.driver_parameters(order) == {}
-        return csi_parameters.secret(order, "node-stage")
+        return csi_parameters.secret_reference_for(order, "node-stage")
 
     found = secret("${pvc.name}-${pvc.annotations['key']}", "${pvc.namespace}")
     assert found == SecretReference(name="data-k", namespace="ns")
@@ -300,4 +300,4 @@ def test_which_claims_get_a_new_disk(provisioner: str, spec: Json, created: bool
 
 def test_local_path_leaves_the_claims_of_other_provisioners_alone() -> None:
     names = (local_path.PROVISIONER, "disks.example.com")
-    assert [LocalPath().serves(name, {}) for name in names] == [True, False]
+    assert [LocalPathBackend().handles_provisioner(name, {}) for name in names] == [True, False]

@@ -9,12 +9,12 @@ from support.objects.workloads import NOW, Json, meta, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers.autoscaler.replica_calculator import (
-    Proposal,
-    Sample,
-    StartUp,
+    CpuStartupPeriod,
+    ReplicaProposal,
     Tolerance,
-    propose,
-    samples,
+    UsageSample,
+    propose_replicas,
+    usage_samples_by_pod,
 )
 from wherry.controllers.autoscaler.views import PodMetrics, ResourceMetric
 
@@ -163,17 +163,17 @@ CASES = [
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
 def test_proposals(case: Case) -> None:
     metric = view(ResourceMetric, {"name": "cpu", "target": case.target})
-    used = {f"p{at}": Sample(u, NOW, 30.0) for at, u in enumerate(case.used) if u is not None}
-    answer = propose(
+    used = {f"p{at}": UsageSample(u, NOW, 30.0) for at, u in enumerate(case.used) if u is not None}
+    answer = propose_replicas(
         metric,
         used,
         case.pods,
         current=len(case.pods),
         tolerance=Tolerance(0.1, 0.1),
-        start_up=StartUp(),
+        start_up=CpuStartupPeriod(),
         now=NOW,
     )
-    if isinstance(answer, Proposal):
+    if isinstance(answer, ReplicaProposal):
         assert (answer.replicas, answer.percent) == (case.want, case.percent)
     else:
         assert answer == case.want
@@ -195,10 +195,13 @@ def test_samples_are_of_a_whole_pod_or_of_one_container() -> None:
     ]
 
     def amounts(**metric: str) -> dict[str, int]:
-        return {n: s.amount for n, s in samples(view(ResourceMetric, metric), found).items()}
+        return {
+            n: s.amount
+            for n, s in usage_samples_by_pod(view(ResourceMetric, metric), found).items()
+        }
 
     assert amounts(name="cpu") == {"a": 3, "b": 1}
     assert amounts(name="cpu", container="web") == {"a": 2}
     assert amounts(name="memory") == {}
     assert amounts(name="memory", container="web") == {"a": 1024_000}
-    assert samples(view(ResourceMetric, {"name": "cpu"}), found)["a"].window_s == 90
+    assert usage_samples_by_pod(view(ResourceMetric, {"name": "cpu"}), found)["a"].window_s == 90

@@ -17,13 +17,13 @@ from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.replication import (
     BURST_REPLICAS,
-    Replicator,
+    ReplicaOwner,
     from_replica_set,
     from_replication_controller,
     reconcile,
 )
 from wherry.controllers.views import ReplicaSet, ReplicationController
-from wherry.controllers.workload.ownership import claim
+from wherry.controllers.workload.ownership import adopt_and_release
 from wherry.controllers.workload.ranking import DELETION_COST
 
 COUNTED = {"observedGeneration": 1, "terminatingReplicas": 0}
@@ -219,7 +219,9 @@ def test_claim_adopts_releases_and_leaves_strangers() -> None:
         pod("other orphan", owner_name="", labels={"app": "other"}),
         pod("stranger", owner_name="rs-2"),
     ]
-    mine, actions = claim(REPLICA_SET, rs.metadata, rs.spec.selector.compiled(), POD, world)
+    mine, actions = adopt_and_release(
+        REPLICA_SET, rs.metadata, rs.spec.selector.compiled(), POD, world
+    )
     assert [p.metadata.name for p in mine] == ["mine"]
     owners = {
         a.name: a.body["metadata"]["ownerReferences"] for a in actions if isinstance(a, Patch)
@@ -230,7 +232,10 @@ def test_claim_adopts_releases_and_leaves_strangers() -> None:
 def test_an_owner_of_the_same_name_but_another_uid_owns_nothing() -> None:
     rs = replica_set(1)
     reborn = replace(rs.metadata, uid="uid-new")
-    assert claim(REPLICA_SET, reborn, rs.spec.selector.compiled(), POD, [pod("a")]) == ([], [])
+    assert adopt_and_release(REPLICA_SET, reborn, rs.spec.selector.compiled(), POD, [pod("a")]) == (
+        [],
+        [],
+    )
 
 
 worlds = st.lists(
@@ -259,8 +264,8 @@ def test_it_converges(world: list[Pod], replicas: int) -> None:
 
 
 def perform(
-    rs: Replicator, world: list[Pod], actions: list[Action], step: int
-) -> tuple[Replicator, list[Pod]]:
+    rs: ReplicaOwner, world: list[Pod], actions: list[Action], step: int
+) -> tuple[ReplicaOwner, list[Pod]]:
     """Be the driver and the API server."""
 
     for action in actions:

@@ -27,7 +27,7 @@ from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.deployment.revision import LAST_COMPLETE, ROLLED_BACK
 from wherry.controllers.deployment.rollback import ON_FAILURE
-from wherry.explain.ask import ask
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.reader import CachedReader
 from wherry.explain.text import format_text
 
@@ -108,7 +108,7 @@ class Shop:
         kinds = (DEPLOYMENT, REPLICA_SET, POD, EVENT)
         objects = [each for kind in kinds for each in await self.w.objects(kind)]
         reader = CachedReader(MemoryReader(objects, now=self.w.clock.now()))
-        return format_text(ask(DEPLOYMENT, "web", "default", reader))
+        return format_text(explain_with_evidence(DEPLOYMENT, "web", "default", reader))
 
 
 def tell(story: Callable[[Shop], Awaitable[None]], *, steady: bool = True) -> None:

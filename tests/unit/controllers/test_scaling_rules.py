@@ -8,7 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.objects.workloads import Json, view
-from wherry.controllers.autoscaler.scaling_rules import Allowed, Change, Recommendation, allow
+from wherry.controllers.autoscaler.scaling_rules import (
+    AllowedReplicas,
+    Recommendation,
+    ScaleEvent,
+    apply_scaling_rules,
+)
 from wherry.controllers.autoscaler.views import AutoscalerSpec
 
 NOW: Final = 10_000.0
@@ -24,15 +29,15 @@ def allowed(
     behavior: Json | None = None,
     recent: tuple[tuple[int, float], ...] = (),
     changes: tuple[tuple[int | None, float], ...] = (),
-) -> Allowed:
+) -> AllowedReplicas:
     """Ask the rules; `recent` and `changes` have ages in seconds."""
     spec = {"minReplicas": least, "maxReplicas": most, "behavior": behavior}
-    return allow(
+    return apply_scaling_rules(
         view(AutoscalerSpec, spec),
         asked,
         current=current,
         recent=[Recommendation(replicas, NOW - age) for replicas, age in recent],
-        changes=[Change(by, NOW - age) for by, age in changes],
+        changes=[ScaleEvent(by, NOW - age) for by, age in changes],
         window_s=WINDOW_S,
         now=NOW,
     )

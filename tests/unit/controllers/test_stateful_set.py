@@ -11,7 +11,7 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch, Result
-from wherry.controllers.stateful_set.controller import HASH_LABEL, _claims, reconcile
+from wherry.controllers.stateful_set.controller import HASH_LABEL, _existing_pvcs, reconcile
 from wherry.controllers.views import StatefulSet
 
 OLD = revision(STATEFUL_SET, 1, "nginx:1", hash_label=HASH_LABEL)
@@ -360,4 +360,4 @@ def test_a_pass_costs_what_exists_and_not_what_replicas_says(spec: Json, count: 
     assert [each.name for each in actions if isinstance(each, Delete)] == (
         [f"web-{10**9}"] if spec else []
     )
-    assert _claims(sts, pods, {PERSISTENT_VOLUME_CLAIM: {}}) == {}
+    assert _existing_pvcs(sts, pods, {PERSISTENT_VOLUME_CLAIM: {}}) == {}

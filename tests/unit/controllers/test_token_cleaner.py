@@ -14,7 +14,7 @@ from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import NAMESPACE, SECRET
 from wherry.api.times import format_time
 from wherry.apiserver.verbs import ApiRequest, ListOptions, User
-from wherry.controllers.accounts.token_cleaner import expires_s
+from wherry.controllers.accounts.token_cleaner import token_expiry_s
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import Secret
@@ -41,7 +41,7 @@ def secret(name: str, expiration: str, kind: str = TOKEN) -> dict[str, Any]:
     ],
 )
 def test_when_a_token_expires(body: dict[str, Any], expected: float | None) -> None:
-    assert expires_s(msgspec.json.decode(orjson.dumps(body), type=Secret)) == expected
+    assert token_expiry_s(msgspec.json.decode(orjson.dumps(body), type=Secret)) == expected
 
 
 def test_an_expired_token_is_deleted_and_others_stay() -> None:

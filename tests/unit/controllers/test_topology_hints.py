@@ -10,10 +10,10 @@ from wherry.api.objects import Node, Service
 from wherry.control.framework import Create, Emit, Patch
 from wherry.controllers.endpoints import slices as endpoints
 from wherry.controllers.endpoints.topology_hints import (
-    Allocation,
-    add_by_cpu,
-    allocate,
-    zone_shares,
+    ZoneAllocation,
+    add_hints_by_cpu_share,
+    allocate_to_zones,
+    zone_cpu_shares,
 )
 from wherry.controllers.views import EndpointSlice
 
@@ -91,13 +91,17 @@ def test_traffic_distribution(distribution: str | None, hints: list[Json | None]
     ],
 )
 def test_shares_of_the_zones(nodes: list[Node], shares: dict[str, float]) -> None:
-    assert zone_shares(nodes) == pytest.approx(shares)
+    assert zone_cpu_shares(nodes) == pytest.approx(shares)
 
 
 @pytest.mark.parametrize(
     ("count", "shares", "want"),
     [
-        (6, {"a": 2 / 3, "b": 1 / 3}, {"a": Allocation(4, 4, 4.0), "b": Allocation(2, 2, 2.0)}),
+        (
+            6,
+            {"a": 2 / 3, "b": 1 / 3},
+            {"a": ZoneAllocation(4, 4, 4.0), "b": ZoneAllocation(2, 2, 2.0)},
+        ),
         (1, {"a": 0.5, "b": 0.5}, "Insufficient number of endpoints (1 endpoints, 2 zones)"),
         (
             4,
@@ -108,7 +112,7 @@ def test_shares_of_the_zones(nodes: list[Node], shares: dict[str, float]) -> Non
     ],
 )
 def test_allocation(count: int, shares: dict[str, float], want: Any) -> None:
-    found = allocate(count, shares)
+    found = allocate_to_zones(count, shares)
     assert found == want
 
 
@@ -127,15 +131,15 @@ def test_a_large_zone_gets_endpoints_of_others() -> None:
     """The example of the module; then the same endpoints keep their hints."""
     shares = {"a": 2 / 3, "b": 1 / 3}
     first = slice_of(*"aabbbb")
-    assert add_by_cpu([(first, [])], shares) == ""
+    assert add_hints_by_cpu_share([(first, [])], shares) == ""
     assert zones_of(first) == {"a": 4, "b": 2}
     assert zones_of(first[:2]) == {"a": 2}
     again = slice_of(*"aabbbb")
     first[2]["hints"], first[5]["hints"] = first[5]["hints"], first[2]["hints"]
-    assert add_by_cpu([(again, first)], shares) == ""
+    assert add_hints_by_cpu_share([(again, first)], shares) == ""
     assert again == first
     even = slice_of(*"aabbbb")
-    assert add_by_cpu([(even, first)], {"a": 0.5, "b": 0.5}) == ""
+    assert add_hints_by_cpu_share([(even, first)], {"a": 0.5, "b": 0.5}) == ""
     assert zones_of(even) == {"a": 3, "b": 3}
 
 

@@ -10,8 +10,8 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import DEPLOYMENT
 from wherry.api.yaml_text import decode_all, encode_all
 from wherry.dashboard.actions import plans
-from wherry.dashboard.actions.manifests import Form, from_form, from_yaml
-from wherry.dashboard.actions.merge import as_text, editable, merge_edit
+from wherry.dashboard.actions.manifests import DeployForm, objects_from_form, objects_from_yaml
+from wherry.dashboard.actions.merge import merge_edit, to_editor_yaml, without_server_fields
 
 READ = {
     "apiVersion": "apps/v1",
@@ -54,7 +54,9 @@ MERGES = {
 @pytest.mark.parametrize(("mine", "theirs", "conflicts"), MERGES.values(), ids=MERGES)
 def test_an_edit_keeps_what_others_changed_or_names_the_conflict(mine, theirs, conflicts) -> None:
     current = changed(READ, theirs | {"metadata.resourceVersion": "9"})
-    merged, found = merge_edit(READ, as_text(editable(changed(READ, mine))), current)
+    merged, found = merge_edit(
+        READ, to_editor_yaml(without_server_fields(changed(READ, mine))), current
+    )
     assert merged == changed(current, mine)
     assert [sentence.partition(":")[0] for sentence in found] == conflicts
 
@@ -70,7 +72,7 @@ def test_an_edit_keeps_what_others_changed_or_names_the_conflict(mine, theirs, c
 )
 def test_an_edit_is_of_the_object_that_was_read(mine, theirs, message) -> None:
     with pytest.raises(BadRequestError, match=message):
-        merge_edit(READ, as_text(changed(READ, mine)), changed(READ, theirs))
+        merge_edit(READ, to_editor_yaml(changed(READ, mine)), changed(READ, theirs))
 
 
 @given(st.text(st.characters(exclude_categories=["Cs"])))
@@ -84,9 +86,9 @@ def test_the_editor_reads_back_what_it_shows(text: str) -> None:
 
 
 def test_the_form_makes_a_deployment_and_its_service() -> None:
-    form = Form(" web ", "nginx", "shop", "3", "80", command="sh -c 'echo a b'", cpu="1")
+    form = DeployForm(" web ", "nginx", "shop", "3", "80", command="sh -c 'echo a b'", cpu="1")
     form.environment = "A=x=y\r\n\nB="
-    deployment, service = from_form(form)
+    deployment, service = objects_from_form(form)
     assert deployment["spec"]["template"]["spec"]["containers"] == [
         {
             "name": "web",
@@ -107,18 +109,20 @@ def test_the_form_makes_a_deployment_and_its_service() -> None:
 )
 def test_the_form_refuses_what_it_cannot_read(bad) -> None:
     with pytest.raises(BadRequestError):
-        from_form(Form(**{"name": "web", "image": "nginx", "namespace": "shop"} | bad))
+        objects_from_form(
+            DeployForm(**{"name": "web", "image": "nginx", "namespace": "shop"} | bad)
+        )
 
 
 def test_in_json_the_later_of_two_keys_counts() -> None:
     text = '{"apiVersion": "v1", "kind": "Pod", "kind": "Secret", "metadata": {"name": "a"}}'
-    assert [each["kind"] for each in from_yaml(text)] == ["Secret"]
+    assert [each["kind"] for each in objects_from_yaml(text)] == ["Secret"]
 
 
 def test_yaml_may_be_a_list_and_come_from_windows() -> None:
     items = "- {apiVersion: v1, kind: Pod, metadata: {name: a}}\r\n"
     items += "- {apiVersion: v1, kind: Namespace, metadata: {name: b}}\r\n"
-    objects = from_yaml(f"\ufeff---\r\n---\r\nkind: List\r\nitems:\r\n{items}")
+    objects = objects_from_yaml(f"\ufeff---\r\n---\r\nkind: List\r\nitems:\r\n{items}")
     assert [each["kind"] for each in objects] == ["Namespace", "Pod"]
 
 
@@ -138,17 +142,17 @@ def test_yaml_may_be_a_list_and_come_from_windows() -> None:
 )
 def test_yaml_that_is_no_object_is_refused(text: str) -> None:
     with pytest.raises(BadRequestError):
-        from_yaml(text)
+        objects_from_yaml(text)
 
 
 def test_a_command_is_quoted_and_has_the_users_flags_before_the_containers_command() -> None:
-    line = plans.command_line(["--context=a b"], ["exec", "$(x)", "--", "sh"], "EOF\n$y\n")
+    line = plans.format_command_line(["--context=a b"], ["exec", "$(x)", "--", "sh"], "EOF\n$y\n")
     assert line == "kubectl exec '$(x)' '--context=a b' -- sh <<'EOF_'\nEOF\n$y\nEOF_"
 
 
 def test_a_paused_deployment_is_not_restarted() -> None:
     with pytest.raises(BadRequestError, match="paused"):
-        plans.restart(DEPLOYMENT, changed(READ, {"spec.paused": True}), 0)
+        plans.restart_request(DEPLOYMENT, changed(READ, {"spec.paused": True}), 0)
 
 
 @pytest.mark.parametrize(
@@ -165,19 +169,19 @@ def test_a_paused_deployment_is_not_restarted() -> None:
 )
 def test_a_drain_judges_pods_as_kubectl_does(changes, stays, needs) -> None:
     pod = {"metadata": {"ownerReferences": [{"kind": "Job", "controller": True}]}, "spec": {}}
-    judged = plans.drained(changed(pod, changes))
+    judged = plans.decide_drain(changed(pod, changes))
     assert (bool(judged.stays), judged.needs) == (stays, needs)
 
 
 @pytest.mark.parametrize(("orphan", "policy"), [(True, "Orphan"), (False, "Background")])
 def test_keep_its_pods_orphans_them(orphan: bool, policy: str) -> None:
-    plan = plans.delete(DEPLOYMENT, READ, orphan=orphan)
+    plan = plans.delete_request(DEPLOYMENT, READ, orphan=orphan)
     assert plan.body == {"preconditions": {"uid": "1"}, "propagationPolicy": policy}
     assert ("--cascade=orphan" in plan.arguments) is orphan
 
 
 def test_scaling_takes_only_a_whole_number() -> None:
-    assert plans.scale(DEPLOYMENT, READ, " 0 ").body["spec"] == {"replicas": 0}
+    assert plans.scale_request(DEPLOYMENT, READ, " 0 ").body["spec"] == {"replicas": 0}
     for typed in ("", "-1", "1.5", "\N{ARABIC-INDIC DIGIT THREE}", "1" * 10):
         with pytest.raises(BadRequestError, match="whole number"):
-            plans.scale(DEPLOYMENT, READ, typed)
+            plans.scale_request(DEPLOYMENT, READ, typed)

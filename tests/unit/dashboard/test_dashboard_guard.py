@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from wherry.dashboard.guard import KEY_PATH, SOCKET_PATH, Guard
+from wherry.dashboard.guard import KEY_PATH, SOCKET_PATH, AccessMiddleware
 
 HOST = "127.0.0.1:6480"
 
@@ -21,7 +21,7 @@ def ask(guard, query):
 
 
 def test_the_code_buys_the_key_once():
-    guard = Guard(None, HOST)
+    guard = AccessMiddleware(None, HOST)
     code = guard.code
     asked = ["code=wrong", f"key={code}", f"code={code}", f"code={code}", "code=", ""]
     assert [ask(guard, query) for query in asked] == ["", "", guard.key, "", "", ""]
@@ -38,7 +38,7 @@ def test_only_the_key_opens_a_channel_for_data(kind, path):
     async def send(_message):
         pass
 
-    guard = Guard(app, HOST)
+    guard = AccessMiddleware(app, HOST)
     for query in ("", "key=", "key=wrong", f"key={guard.code}", f"key={guard.key}"):
         scope = {"type": kind, "path": path, "query_string": query.encode()}
         asyncio.run(guard(scope | {"headers": [(b"host", HOST.encode())]}, None, send))

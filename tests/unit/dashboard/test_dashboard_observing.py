@@ -4,16 +4,16 @@ import pytest
 
 from wherry.api.history import Change, Member, Raft
 from wherry.api.log_search import SECOND
-from wherry.dashboard.inside.call_graph import columns
-from wherry.dashboard.inside.causes import commands, consequences
-from wherry.dashboard.inside.elections import news, quorum
+from wherry.dashboard.inside.call_graph import arrange_in_columns
+from wherry.dashboard.inside.causes import changes_caused_by, group_into_commands
+from wherry.dashboard.inside.elections import describe_quorum, detect_raft_events
 from wherry.dashboard.observe.log_lines import (
     LINE_CHARACTERS,
     MAX_CHARACTERS,
     MAX_LINES,
-    Line,
-    Search,
-    Tail,
+    LogBuffer,
+    LogSearch,
+    ParsedLogLine,
     parse_line,
 )
 
@@ -28,7 +28,7 @@ from wherry.dashboard.observe.log_lines import (
     ],
 )
 def test_a_line_has_its_time_and_no_control_characters(stamped, time_ns, text) -> None:
-    assert parse_line(stamped, "p", "c") == Line(time_ns, "p", "c", text)
+    assert parse_line(stamped, "p", "c") == ParsedLogLine(time_ns, "p", "c", text)
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_a_line_has_its_time_and_no_control_characters(stamped, time_ns, text) -
     ],
 )
 def test_a_search_is_a_pattern_or_else_text(typed, parts) -> None:
-    assert Search(typed).parts("é Error [1") == parts
+    assert LogSearch(typed).split_by_matches("é Error [1") == parts
 
 
 @pytest.mark.parametrize(
@@ -50,19 +50,19 @@ def test_a_search_is_a_pattern_or_else_text(typed, parts) -> None:
     ids=["short lines", "long lines"],
 )
 def test_the_tail_keeps_the_newest_lines(text, kept) -> None:
-    tail = Tail()
+    tail = LogBuffer()
     for start in range(0, 30_000, 1000):
-        tail.add([Line(time, "p", "c", text) for time in range(start, start + 1000)])
+        tail.add([ParsedLogLine(time, "p", "c", text) for time in range(start, start + 1000)])
     tail.flush()
     assert [line.time_ns for line in tail.lines] == list(range(30_000 - kept, 30_000))
     assert tail.dropped
 
 
 def test_the_old_lines_of_another_pod_are_sorted_in() -> None:
-    tail = Tail()
+    tail = LogBuffer()
     at_end = []
     for second in (10, 20, 19, 15):
-        tail.add([Line(second * SECOND, "p", "c", "")])
+        tail.add([ParsedLogLine(second * SECOND, "p", "c", "")])
         at_end.append(tail.flush()[1])
     assert at_end == [True, True, True, False]
     assert [line.time_ns // SECOND for line in tail.lines] == [10, 15, 19, 20]
@@ -74,7 +74,10 @@ def raft(leader: str, term: int, down: str = "") -> Raft:
 
 def test_an_election_is_told_step_by_step() -> None:
     states = [raft("a", 1), raft("", 1, "a"), raft("b", 2, "a"), raft("b", 2), raft("b", 2)]
-    told = [[n.text for n in news(*pair)] for pair in zip([None, *states], states, strict=False)]
+    told = [
+        [n.text for n in detect_raft_events(*pair)]
+        for pair in zip([None, *states], states, strict=False)
+    ]
     assert told == [
         ["a is the leader in term 1"],
         ["a does not answer", "There is no leader"],
@@ -82,7 +85,7 @@ def test_an_election_is_told_step_by_step() -> None:
         ["a answers again"],
         [],
     ]
-    tones = [quorum(each)[0] for each in (*states[:3], raft("", 2, "ab"))]
+    tones = [describe_quorum(each)[0] for each in (*states[:3], raft("", 2, "ab"))]
     assert tones == ["fine", "waiting", "waiting", "broken"]
 
 
@@ -106,7 +109,10 @@ def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
         Change("MODIFIED", time, revision, "v1", "K", "ks", uid, uid=uid, owner=owner, user=user)
         for revision, (time, user, uid, owner) in enumerate(writes)
     ]
-    ways = [[c.revision for c in consequences(each, changes)] for each in commands(changes)]
+    ways = [
+        [c.revision for c in changes_caused_by(each, changes)]
+        for each in group_into_commands(changes)
+    ]
     assert ways == [[9, 10], [3, 4], [0, 1, 2, 5, 6, 7, 8]]
 
 
@@ -116,4 +122,4 @@ def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
     ids=["diamond", "circle", "itself", "only a circle"],
 )
 def test_callers_stand_left_of_those_that_they_call(calls, laid_out) -> None:
-    assert " ".join(map("".join, columns(map(tuple, calls.split())))) == laid_out
+    assert " ".join(map("".join, arrange_in_columns(map(tuple, calls.split())))) == laid_out

@@ -5,30 +5,30 @@ import pytest
 
 from wherry.api.discovery import parse_served
 from wherry.api.kinds import CLUSTER_ROLE, DEPLOYMENT, NETWORK_POLICY, POD, Kind
-from wherry.dashboard.place import object_path, parse_place
-from wherry.dashboard.rows import columns_of, rows_of, summary_of, tone_of
-from wherry.dashboard.views.kinds import title_of
+from wherry.dashboard.place import object_path, parse_location
+from wherry.dashboard.rows import health_tone, parse_columns, parse_rows, summarize_row
+from wherry.dashboard.views.kinds import plural_title
 from wherry.dashboard.views.manifest import hide_values, to_yaml
 from wherry.dashboard.views.overview import LAST_APPLIED
-from wherry.dashboard.views.tree import MAX_CHILDREN, Branch, grow
+from wherry.dashboard.views.tree import MAX_CHILDREN, TreeNode, build_tree
 
 
 @pytest.mark.parametrize("name", ["web", "system:node", "a b?c#d&e", "<b>", "ü", "a\\b"])
 def test_an_objects_url_leads_back_to_it(name):
-    assert parse_place(object_path(CLUSTER_ROLE, name) + "?tab=yaml").parts[1:] == [name]
+    assert parse_location(object_path(CLUSTER_ROLE, name) + "?tab=yaml").path_segments[1:] == [name]
 
 
 @pytest.mark.parametrize("url", ["//other.example/x", "/\\other.example", "https://other.example"])
 def test_no_url_names_another_host(url):
-    path = parse_place(url).url
+    path = parse_location(url).url
     assert path[0] == "/"
     assert path[1] not in "/\\"
 
 
 def test_links_keep_the_namespace_and_the_moment_only():
-    place = parse_place("/pods?ns=shop&at=2026-03-01T03:00:00Z&q=web")
-    assert place.to("/nodes").url == "/nodes?ns=shop&at=2026-03-01T03:00:00Z"
-    assert place.changed(at="").url == "/pods?ns=shop&q=web"
+    place = parse_location("/pods?ns=shop&at=2026-03-01T03:00:00Z&q=web")
+    assert place.with_path("/nodes").url == "/nodes?ns=shop&at=2026-03-01T03:00:00Z"
+    assert place.with_query(at="").url == "/pods?ns=shop&q=web"
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_links_keep_the_namespace_and_the_moment_only():
     ],
 )
 def test_tone(cells, tone):
-    assert tone_of(cells) == tone
+    assert health_tone(cells) == tone
 
 
 def test_ages_become_times_that_the_browser_counts_from():
@@ -61,15 +61,15 @@ def test_ages_become_times_that_the_browser_counts_from():
         "columnDefinitions": [{"name": name} for name in names],
         "rows": [{"cells": cells, "object": {"metadata": meta}}],
     }
-    (row,) = rows_of(table, columns_of(table), now=10_000)
+    (row,) = parse_rows(table, parse_columns(table), now=10_000)
     assert row.cells[3:] == [("3 (", 9875, " ago)"), ("", 6400, ""), ("", 7, ""), "false"]
     assert row.cells[0] == "5m"
-    assert summary_of(row, columns_of(table)) == "Error, 0/1 ready"
+    assert summarize_row(row, parse_columns(table)) == "Error, 0/1 ready"
 
 
 def test_a_server_without_tables_gives_names_and_ages():
     listed = {"kind": "WidgetList", "items": [{"metadata": {"name": "a"}}]}
-    assert [row.cells for row in rows_of(listed, columns_of(listed), 0)] == [["a", ""]]
+    assert [row.cells for row in parse_rows(listed, parse_columns(listed), 0)] == [["a", ""]]
 
 
 def test_a_resource_that_only_has_subresources_is_no_kind():
@@ -83,7 +83,7 @@ def test_a_resource_that_only_has_subresources_is_no_kind():
 
 def test_titles():
     metrics = Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
-    titles = [title_of(kind) for kind in (POD, NETWORK_POLICY, metrics)]
+    titles = [plural_title(kind) for kind in (POD, NETWORK_POLICY, metrics)]
     assert titles == ["Pods", "NetworkPolicies", "PodMetrics"]
 
 
@@ -96,13 +96,13 @@ def test_a_secrets_values_are_hidden_in_both_places():
 
 def found(name, owner, tone="fine", kind=POD):
     meta = {"uid": name, "ownerReferences": [{"uid": owner}]}
-    return Branch(kind, kind.kind, name, "default", tone), meta
+    return TreeNode(kind, kind.kind, name, "default", tone), meta
 
 
 def test_a_tree_shows_the_worst_dependents_and_ends_in_a_circle():
     root = found("web", "web-z", kind=DEPLOYMENT)
     pods = [found(f"web-{n:02}", "web") for n in range(20)]
-    tree = grow(root, [root, *pods, found("web-z", "web", "broken"), found("other", "else")])
+    tree = build_tree(root, [root, *pods, found("web-z", "web", "broken"), found("other", "else")])
     assert [child.name for child in tree.children[:2]] == ["web-z", "web-00"]
     assert tree.more == 21 - MAX_CHILDREN
     (again,) = tree.children[0].children

@@ -10,10 +10,19 @@ from hypothesis import strategies as st
 
 from wherry.api.objects import EndpointSlice, Service
 from wherry.api.objects.service import IMPORT_LABEL, derived_name
-from wherry.dns.answer import Answer, Domain, Rcode, Record, Srv, Type, answer, name_of
+from wherry.dns.answer import (
+    ClusterDomain,
+    DnsAnswer,
+    Rcode,
+    RecordType,
+    ResourceRecord,
+    Srv,
+    answer,
+    split_labels,
+)
 from wherry.dns.zone import ServiceRecord, Zone, service_record
 
-DOMAIN = Domain(name_of("cluster.local"), (IPv4Address("10.96.0.10"),))
+DOMAIN = ClusterDomain(split_labels("cluster.local"), (IPv4Address("10.96.0.10"),))
 
 
 def record(
@@ -57,11 +66,11 @@ ZONE = Zone(
 )
 
 
-def ask(text: str, wanted: Type = Type.A) -> Answer | None:
-    return answer(name_of(text), wanted, ZONE, DOMAIN)
+def ask(text: str, wanted: RecordType = RecordType.A) -> DnsAnswer | None:
+    return answer(split_labels(text), wanted, ZONE, DOMAIN)
 
 
-def show(found: Record) -> str:
+def show(found: ResourceRecord) -> str:
     match found.data:
         case Srv(weight, port, target):
             return f"0 {weight} {port} {'.'.join(target)}"
@@ -74,49 +83,53 @@ def show(found: Record) -> str:
 @dataclass(frozen=True)
 class Case:
     name: str
-    type: Type
+    type: RecordType
     want: tuple[str, ...]
 
 
 YES = [
-    Case("six.ns.svc.cluster.local", Type.AAAA, ("fd00::6",)),
-    Case("dual.ns.svc.cluster.local", Type.A, ("10.96.0.7",)),
-    Case("dual.ns.svc.cluster.local", Type.AAAA, ("fd00::7",)),
-    Case("pair.ns.svc.cluster.local", Type.AAAA, ("fd01::3", "fd01::4")),
-    Case("fd01--4.pair.ns.svc.cluster.local", Type.AAAA, ("fd01::4",)),
-    Case("fd01--9.ns.pod.cluster.local", Type.AAAA, ("fd01::9",)),
+    Case("six.ns.svc.cluster.local", RecordType.AAAA, ("fd00::6",)),
+    Case("dual.ns.svc.cluster.local", RecordType.A, ("10.96.0.7",)),
+    Case("dual.ns.svc.cluster.local", RecordType.AAAA, ("fd00::7",)),
+    Case("pair.ns.svc.cluster.local", RecordType.AAAA, ("fd01::3", "fd01::4")),
+    Case("fd01--4.pair.ns.svc.cluster.local", RecordType.AAAA, ("fd01::4",)),
+    Case("fd01--9.ns.pod.cluster.local", RecordType.AAAA, ("fd01::9",)),
     Case(
         "_http._tcp.pair.ns.svc.cluster.local",
-        Type.SRV,
+        RecordType.SRV,
         ("0 50 8080 p.pair.ns.svc.cluster.local", "0 50 8080 fd01--4.pair.ns.svc.cluster.local"),
     ),
-    Case(IPv6Address("fd00::7").reverse_pointer, Type.PTR, ("dual.ns.svc.cluster.local",)),
-    Case(IPv6Address("fd01::3").reverse_pointer, Type.PTR, ("p.pair.ns.svc.cluster.local",)),
-    Case("web.ns.svc.cluster.local", Type.A, ("10.96.0.5",)),
-    Case("WEB.NS.svc.Cluster.Local", Type.A, ("10.96.0.5",)),
-    Case("_http._tcp.web.ns.svc.cluster.local", Type.SRV, ("0 100 80 web.ns.svc.cluster.local",)),
+    Case(IPv6Address("fd00::7").reverse_pointer, RecordType.PTR, ("dual.ns.svc.cluster.local",)),
+    Case(IPv6Address("fd01::3").reverse_pointer, RecordType.PTR, ("p.pair.ns.svc.cluster.local",)),
+    Case("web.ns.svc.cluster.local", RecordType.A, ("10.96.0.5",)),
+    Case("WEB.NS.svc.Cluster.Local", RecordType.A, ("10.96.0.5",)),
+    Case(
+        "_http._tcp.web.ns.svc.cluster.local",
+        RecordType.SRV,
+        ("0 100 80 web.ns.svc.cluster.local",),
+    ),
     Case(
         "web.ns.svc.cluster.local",
-        Type.SRV,
+        RecordType.SRV,
         ("0 50 80 web.ns.svc.cluster.local", "0 50 81 web.ns.svc.cluster.local"),
     ),
-    Case("10-244-1-2.web.ns.svc.cluster.local", Type.A, ("10.244.1.2",)),
-    Case("db.ns.svc.cluster.local", Type.A, ("10.244.1.3", "10.244.2.3")),
-    Case("db-0.db.ns.svc.cluster.local", Type.A, ("10.244.1.3",)),
-    Case("10-244-2-3.db.ns.svc.cluster.local", Type.A, ("10.244.2.3",)),
+    Case("10-244-1-2.web.ns.svc.cluster.local", RecordType.A, ("10.244.1.2",)),
+    Case("db.ns.svc.cluster.local", RecordType.A, ("10.244.1.3", "10.244.2.3")),
+    Case("db-0.db.ns.svc.cluster.local", RecordType.A, ("10.244.1.3",)),
+    Case("10-244-2-3.db.ns.svc.cluster.local", RecordType.A, ("10.244.2.3",)),
     Case(
         "_http._tcp.db.ns.svc.cluster.local",
-        Type.SRV,
+        RecordType.SRV,
         ("0 50 8080 db-0.db.ns.svc.cluster.local", "0 50 8080 10-244-2-3.db.ns.svc.cluster.local"),
     ),
-    Case("out.ns.svc.cluster.local", Type.CNAME, ("www.example.org",)),
-    Case("10-244-1-3.ns.pod.cluster.local", Type.A, ("10.244.1.3",)),
-    Case("dns-version.cluster.local", Type.TXT, ("1.1.0",)),
-    Case("cluster.local", Type.NS, ("ns.dns.cluster.local",)),
-    Case("ns.dns.cluster.local", Type.A, ("10.96.0.10",)),
-    Case("5.0.96.10.in-addr.arpa", Type.PTR, ("web.ns.svc.cluster.local",)),
-    Case("3.1.244.10.in-addr.arpa", Type.PTR, ("db-0.db.ns.svc.cluster.local",)),
-    Case("2.1.244.10.in-addr.arpa", Type.PTR, ("10-244-1-2.web.ns.svc.cluster.local",)),
+    Case("out.ns.svc.cluster.local", RecordType.CNAME, ("www.example.org",)),
+    Case("10-244-1-3.ns.pod.cluster.local", RecordType.A, ("10.244.1.3",)),
+    Case("dns-version.cluster.local", RecordType.TXT, ("1.1.0",)),
+    Case("cluster.local", RecordType.NS, ("ns.dns.cluster.local",)),
+    Case("ns.dns.cluster.local", RecordType.A, ("10.96.0.10",)),
+    Case("5.0.96.10.in-addr.arpa", RecordType.PTR, ("web.ns.svc.cluster.local",)),
+    Case("3.1.244.10.in-addr.arpa", RecordType.PTR, ("db-0.db.ns.svc.cluster.local",)),
+    Case("2.1.244.10.in-addr.arpa", RecordType.PTR, ("10-244-1-2.web.ns.svc.cluster.local",)),
 ]
 
 
@@ -126,22 +139,22 @@ def test_what_there_is(case: Case) -> None:
     assert found is not None
     assert found.rcode is Rcode.NOERROR
     assert tuple(show(r) for r in found.records) == case.want
-    assert {r.name for r in found.records} == {name_of(case.name)}
+    assert {r.name for r in found.records} == {split_labels(case.name)}
     assert not found.authority
 
 
 NO_DATA = [
-    ("web.ns.svc.cluster.local", Type.AAAA),
-    ("web.ns.svc.cluster.local", Type.TXT),
-    ("db.ns.svc.cluster.local", Type.AAAA),
-    ("six.ns.svc.cluster.local", Type.A),
-    ("_tcp.web.ns.svc.cluster.local", Type.A),
-    ("_http._tcp.web.ns.svc.cluster.local", Type.A),
-    ("ns.svc.cluster.local", Type.A),
-    ("svc.cluster.local", Type.A),
-    ("cluster.local", Type.A),
-    ("10-244-1-3.ns.pod.cluster.local", Type.AAAA),
-    ("5.0.96.10.in-addr.arpa", Type.A),
+    ("web.ns.svc.cluster.local", RecordType.AAAA),
+    ("web.ns.svc.cluster.local", RecordType.TXT),
+    ("db.ns.svc.cluster.local", RecordType.AAAA),
+    ("six.ns.svc.cluster.local", RecordType.A),
+    ("_tcp.web.ns.svc.cluster.local", RecordType.A),
+    ("_http._tcp.web.ns.svc.cluster.local", RecordType.A),
+    ("ns.svc.cluster.local", RecordType.A),
+    ("svc.cluster.local", RecordType.A),
+    ("cluster.local", RecordType.A),
+    ("10-244-1-3.ns.pod.cluster.local", RecordType.AAAA),
+    ("5.0.96.10.in-addr.arpa", RecordType.A),
 ]
 NO_NAME = [
     "empty.ns.svc.cluster.local",
@@ -163,7 +176,7 @@ NOT_OURS = ["example.org", "local", "xcluster.local", "9.9.9.9.in-addr.arpa", "i
 
 
 @pytest.mark.parametrize(("name", "wanted"), NO_DATA)
-def test_a_name_without_that_type_is_no_error(name: str, wanted: Type) -> None:
+def test_a_name_without_that_type_is_no_error(name: str, wanted: RecordType) -> None:
     found = ask(name, wanted)
     assert found is not None
     assert (found.rcode, found.records) == (Rcode.NOERROR, ())
@@ -171,9 +184,9 @@ def test_a_name_without_that_type_is_no_error(name: str, wanted: Type) -> None:
 
 
 @pytest.mark.parametrize("name", NO_NAME)
-@pytest.mark.parametrize("wanted", [Type.A, Type.AAAA, Type.SRV])
-def test_a_name_that_is_not_there(name: str, wanted: Type) -> None:
-    assert ask(name, wanted) == Answer(Rcode.NXDOMAIN, authority=(DOMAIN.soa,))
+@pytest.mark.parametrize("wanted", [RecordType.A, RecordType.AAAA, RecordType.SRV])
+def test_a_name_that_is_not_there(name: str, wanted: RecordType) -> None:
+    assert ask(name, wanted) == DnsAnswer(Rcode.NXDOMAIN, authority=(DOMAIN.soa,))
 
 
 @pytest.mark.parametrize("name", NOT_OURS)
@@ -182,14 +195,14 @@ def test_other_names_are_not_ours(name: str) -> None:
 
 
 def test_an_alias_says_where_to_go_on() -> None:
-    found = ask("out.ns.svc.cluster.local", Type.AAAA)
+    found = ask("out.ns.svc.cluster.local", RecordType.AAAA)
     assert found is not None
     assert found.chase == ("www", "example", "org")
-    assert [r.type for r in found.records] == [Type.CNAME]
+    assert [r.type for r in found.records] == [RecordType.CNAME]
 
 
 def test_addresses_come_with_srv() -> None:
-    found = ask("_http._tcp.db.ns.svc.cluster.local", Type.SRV)
+    found = ask("_http._tcp.db.ns.svc.cluster.local", RecordType.SRV)
     assert found is not None
     assert sorted(show(r) for r in found.additional) == ["10.244.1.3", "10.244.2.3"]
 
@@ -245,16 +258,16 @@ def test_a_zone_that_changed_equals_one_made_anew(
 
 @given(
     one=records,
-    wanted=st.sampled_from(list(Type)),
+    wanted=st.sampled_from(list(RecordType)),
     labels=st.lists(st.sampled_from(["a", "ns", "svc", "pod", "_http", "_tcp", "10-244-0-1", "x"])),
 )
 def test_no_name_is_there_and_not_there(
-    one: ServiceRecord, wanted: Type, labels: list[str]
+    one: ServiceRecord, wanted: RecordType, labels: list[str]
 ) -> None:
     """The outcome does not depend on the type, and "no" always carries the SOA."""
     name = (*labels, *DOMAIN.name)
     zone = Zone([one])
-    found, other = (answer(name, t, zone, DOMAIN) for t in (wanted, Type.AAAA))
+    found, other = (answer(name, t, zone, DOMAIN) for t in (wanted, RecordType.AAAA))
     assert found is not None
     assert other is not None
     assert found.rcode is other.rcode
@@ -274,18 +287,18 @@ def test_clusterset_names_are_those_of_derived_services_and_foreign_without_any(
         one = msgspec.convert({"endpoints": [{"addresses": ["10.244.1.2"]}]}, EndpointSlice)
         return service_record(msgspec.convert({"metadata": meta, "spec": spec}, Service), [one])
 
-    def ask(text: str, wanted: Type = Type.A) -> object:
-        found = answer(name_of(text), wanted, zone, DOMAIN)
+    def ask(text: str, wanted: RecordType = RecordType.A) -> object:
+        found = answer(split_labels(text), wanted, zone, DOMAIN)
         return found and ([each.data for each in found.records] or found.rcode)
 
     zone, web = Zone(ZONE.records()), "web.ns.svc.clusterset.local"
     assert ask(web) is None
     zone.put(derived(derived_name("web"), "web"))
     assert ask(web) == [IPv4Address("10.96.0.9")]
-    assert ask(web, Type.AAAA) == Rcode.NOERROR
-    assert ask(f"_http._tcp.{web}", Type.SRV) == [Srv(100, 80, name_of(web))]
+    assert ask(web, RecordType.AAAA) == Rcode.NOERROR
+    assert ask(f"_http._tcp.{web}", RecordType.SRV) == [Srv(100, 80, split_labels(web))]
     assert ask("web.ns.svc.cluster.local") == [IPv4Address("10.96.0.5")]
-    assert len(ask("2.1.244.10.in-addr.arpa", Type.PTR)) == 1
+    assert len(ask("2.1.244.10.in-addr.arpa", RecordType.PTR)) == 1
     zone.put(derived("of-another-implementation", "db"))
     assert ask("db.ns.svc.clusterset.local") == Rcode.NXDOMAIN
     zone.remove(("ns", derived_name("web")))

@@ -18,8 +18,8 @@ from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.client.fake import FakeApi
-from wherry.dns.dns import Dns, DnsConfig
-from wherry.dns.listener import AtOnce, Handler
+from wherry.dns.dns import DnsConfig, DnsServer
+from wherry.dns.listener import AtOnce, QueryHandler
 from wherry.dns.message import build_query
 from wherry.dns.upstream import Upstream
 from wherry.host.file import MemoryFile
@@ -31,7 +31,7 @@ WEB = "web.ns.svc.cluster.local"
 class NoListener:
     """Nobody asks but the test."""
 
-    async def serve(self, handler: Handler, at_once: AtOnce) -> None:
+    async def serve(self, handler: QueryHandler, at_once: AtOnce) -> None:
         await asyncio.Event().wait()
 
 
@@ -75,9 +75,9 @@ def component(
     upstream: Upstream | None = None,
     settings: MemoryFile | None = None,
     custom: MemoryFile | None = None,
-) -> Dns:
+) -> DnsServer:
     config = DnsConfig(servers=("10.96.0.10",), cache_size=2)
-    return Dns(
+    return DnsServer(
         config,
         api,
         NoListener(),
@@ -91,7 +91,7 @@ def component(
 
 
 @asynccontextmanager
-async def running(dns: Dns) -> AsyncIterator[None]:
+async def running(dns: DnsServer) -> AsyncIterator[None]:
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(dns.run())
         try:
@@ -100,7 +100,7 @@ async def running(dns: Dns) -> AsyncIterator[None]:
             task.cancel()
 
 
-async def ask(dns: Dns, name: str = WEB, wanted: int = 1) -> DNSRecord:
+async def ask(dns: DnsServer, name: str = WEB, wanted: int = 1) -> DNSRecord:
     message = build_query(7, tuple(name.split(".")), wanted)
     assert message is not None
     reply = await dns.resolver.handle(message, tcp=False)
@@ -108,7 +108,7 @@ async def ask(dns: Dns, name: str = WEB, wanted: int = 1) -> DNSRecord:
     return DNSRecord.parse(reply)
 
 
-async def addresses(dns: Dns, name: str = WEB) -> set[str]:
+async def addresses(dns: DnsServer, name: str = WEB) -> set[str]:
     return {str(rr.rdata) for rr in (await ask(dns, name)).rr}
 
 
@@ -128,7 +128,7 @@ def test_answers_follow_services_and_endpoints() -> None:
         api = FakeApi(VirtualClock())
         dns = component(api, MemoryFile())
         async with running(dns):
-            await eventually(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready_reason() is None)
             assert (await ask(dns)).header.rcode == 3
             await add_service(api, clusterIP="None")
             await asyncio.sleep(0.1)
@@ -154,7 +154,7 @@ def test_clients_get_the_addresses_in_another_order_each_time() -> None:
         await api.create(kinds.ENDPOINT_SLICE, slice_of("10.0.0.1", "10.0.0.2", "10.0.0.3"), "ns")
         dns = component(api, MemoryFile())
         async with running(dns):
-            await eventually(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready_reason() is None)
             firsts = {str((await ask(dns)).rr[0].rdata) for _ in range(50)}
             assert firsts == {"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 
@@ -177,7 +177,7 @@ def test_what_was_known_last_is_answered_while_every_master_is_dead() -> None:
         stranger = component(DeadApi(clock), MemoryFile(b"{damaged"))
         async with running(stranger):
             await asyncio.sleep(10)
-            assert stranger.not_ready()
+            assert stranger.not_ready_reason()
             assert (await ask(stranger)).header.rcode == 2, "unknown is not absent"
 
     run(main())
@@ -231,7 +231,7 @@ def test_other_names_go_upstream_and_failures_are_told() -> None:
         api, upstream = FakeApi(VirtualClock()), OneAddress()
         dns = component(api, MemoryFile(), upstream)
         async with running(dns):
-            await eventually(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready_reason() is None)
             assert await addresses(dns, "example.org") == {"192.0.2.80"}
             assert (await ask(dns, "nope.ns.svc.cluster.local")).header.rcode == 3
             assert upstream.asked == ["example.org."], "names of the cluster stay here"
@@ -259,7 +259,7 @@ def test_aliases_are_followed_here_and_upstream_and_not_for_ever() -> None:
             await add_service(api, name, type="ExternalName", externalName=target)
         dns = component(api, MemoryFile(), upstream)
         async with running(dns):
-            await eventually(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready_reason() is None)
 
             async def follow(name: str) -> tuple[int, list[str]]:
                 reply = await ask(dns, f"{name}.ns.svc.cluster.local")
@@ -287,15 +287,15 @@ def test_a_reply_stays_prepared_until_its_own_service_changes() -> None:
         again = build_query(8, tuple(WEB.split(".")), 1)
         reverse = "5.0.96.10.in-addr.arpa"
         async with running(dns):
-            await eventually(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready_reason() is None)
             first = await ask(dns)
             await add_service(api, "other", clusterIP="10.96.0.6")
             await asyncio.sleep(0.1)
-            assert dns.resolver.at_once(again) == again[:2] + first.pack()[2:]
+            assert dns.resolver.cached_reply(again) == again[:2] + first.pack()[2:]
             assert (await ask(dns, reverse, 12)).rr
             await api.delete(kinds.SERVICE, "web", "ns")
             await asyncio.sleep(0.1)
-            assert dns.resolver.at_once(again) is None
+            assert dns.resolver.cached_reply(again) is None
             assert not (await ask(dns, reverse, 12)).rr
 
     run(main())
@@ -376,7 +376,7 @@ async def configure(api: FakeApi, name: str = "kube-dns", /, **data: str) -> Non
 
 
 def test_the_config_map_chooses_servers_and_rewrites_names_also_without_masters() -> None:
-    async def check(dns: Dns, upstream: OneAddress) -> None:
+    async def check(dns: DnsServer, upstream: OneAddress) -> None:
         for name, asked, server in (
             ("a.corp", "a.corp.", ("192.0.2.1", 53)),
             ("a.lab.corp", "a.lab.corp.", ("fd00::1", 5353)),
@@ -450,7 +450,7 @@ def test_an_invalid_config_map_gets_an_event_and_changes_nothing(key, value, sai
 def test_names_get_addresses_from_both_config_maps_also_without_masters() -> None:
     home = "home.example:53 {\n hosts {\n 192.0.2.10 nas.home.example\n }\n log\n}"
 
-    async def check(dns: Dns) -> None:
+    async def check(dns: DnsServer) -> None:
         assert await addresses(dns, "nas.home.example") == {"192.0.2.10"}
         assert (await ask(dns, "other.home.example")).header.rcode == 2
         assert await addresses(dns, "tv.home.example") == {"192.0.2.11"}

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.dns.address import format_server
-from wherry.dns.answer import Type, name_of
+from wherry.dns.answer import RecordType, split_labels
 from wherry.dns.corefile import parse_custom
 from wherry.dns.settings import parse_settings
 
@@ -61,11 +61,11 @@ forward corp.example 192.0.2.3
 """
 
 
-def outcome(name: str, wanted: Type, text: dict[str, str]) -> str:
+def outcome(name: str, wanted: RecordType, text: dict[str, str]) -> str:
     data = {"upstreamNameservers": '["192.0.2.99"]', "stubDomains": '{"x.home.example": ["::1"]}'}
-    settings = parse_settings(data, name_of("cluster.local"), OWN)
+    settings = parse_settings(data, split_labels("cluster.local"), OWN)
     settings = replace(settings, blocks=parse_custom(text, OWN, lambda _: None))
-    route = settings.route(name_of(name), wanted)
+    route = settings.route(split_labels(name), wanted)
     if route.answer is not None:
         data_of = (record.data for record in route.answer.records)
         return " ".join(".".join(d) if isinstance(d, tuple) else str(d) for d in data_of)
@@ -77,30 +77,30 @@ def outcome(name: str, wanted: Type, text: dict[str, str]) -> str:
 @pytest.mark.parametrize(
     ("name", "wanted", "result"),
     [
-        ("nas.home.example", Type.A, "192.0.2.10"),
-        ("nas.home.example", Type.AAAA, "fd00::10"),
-        ("nas.lab.example", Type.A, "192.0.2.10"),
-        ("nas.lab.example", Type.AAAA, ""),
-        ("tv.home.example", Type.A, "tv.home.example at 192.0.2.1:53 192.0.2.2:5353"),
-        ("tv.guest.home.example", Type.A, "SERVFAIL"),
-        ("tv.x.home.example", Type.A, "tv.x.home.example at [::1]:53"),
-        ("a.only.example", Type.A, "192.0.2.20"),
-        ("b.only.example", Type.A, "SERVFAIL"),
-        ("b.apps.example", Type.A, "192.0.2.30"),
-        ("c.apps.example", Type.A, "c.apps.example at 192.0.2.99:53"),
-        ("www.apps.example", Type.A, "a.apps.example"),
-        ("a.private.example", Type.A, "SERVFAIL"),
-        ("login.example", Type.A, "sso.auth.svc.cluster.local at 192.0.2.99:53"),
-        ("xlogin.example", Type.A, "xlogin.example at 192.0.2.99:53"),
-        ("db.old.example", Type.A, "db.shop.svc.cluster.local at 192.0.2.99:53"),
-        ("printer", Type.A, "192.0.2.40"),
-        ("40.2.0.192.in-addr.arpa", Type.PTR, "printer"),
-        ("a.four.example", Type.AAAA, ""),
-        ("a.four.example", Type.A, "a.four.example at 192.0.2.99:53"),
-        ("a.corp.example", Type.A, "a.corp.example at 192.0.2.3:53"),
+        ("nas.home.example", RecordType.A, "192.0.2.10"),
+        ("nas.home.example", RecordType.AAAA, "fd00::10"),
+        ("nas.lab.example", RecordType.A, "192.0.2.10"),
+        ("nas.lab.example", RecordType.AAAA, ""),
+        ("tv.home.example", RecordType.A, "tv.home.example at 192.0.2.1:53 192.0.2.2:5353"),
+        ("tv.guest.home.example", RecordType.A, "SERVFAIL"),
+        ("tv.x.home.example", RecordType.A, "tv.x.home.example at [::1]:53"),
+        ("a.only.example", RecordType.A, "192.0.2.20"),
+        ("b.only.example", RecordType.A, "SERVFAIL"),
+        ("b.apps.example", RecordType.A, "192.0.2.30"),
+        ("c.apps.example", RecordType.A, "c.apps.example at 192.0.2.99:53"),
+        ("www.apps.example", RecordType.A, "a.apps.example"),
+        ("a.private.example", RecordType.A, "SERVFAIL"),
+        ("login.example", RecordType.A, "sso.auth.svc.cluster.local at 192.0.2.99:53"),
+        ("xlogin.example", RecordType.A, "xlogin.example at 192.0.2.99:53"),
+        ("db.old.example", RecordType.A, "db.shop.svc.cluster.local at 192.0.2.99:53"),
+        ("printer", RecordType.A, "192.0.2.40"),
+        ("40.2.0.192.in-addr.arpa", RecordType.PTR, "printer"),
+        ("a.four.example", RecordType.AAAA, ""),
+        ("a.four.example", RecordType.A, "a.four.example at 192.0.2.99:53"),
+        ("a.corp.example", RecordType.A, "a.corp.example at 192.0.2.3:53"),
     ],
 )
-def test_a_query(name: str, wanted: Type, result: str) -> None:
+def test_a_query(name: str, wanted: RecordType, result: str) -> None:
     text = {"a.server": SERVERS, "a.override": OVERRIDES}
     assert outcome(name, wanted, text) == result
     from_windows = {key: "\ufeff" + each.replace("\n", "\r\n") for key, each in text.items()}
@@ -135,7 +135,7 @@ def test_what_has_no_effect_gets_a_remark(key: str, text: str, said: str) -> Non
 def test_only_braces_make_a_text_invalid(words: list[str]) -> None:
     text, refusal = " ".join(words), ""
     try:
-        outcome("a.example", Type.A, {"a.server": text, "a.override": text})
+        outcome("a.example", RecordType.A, {"a.server": text, "a.override": text})
     except ValueError as error:
         refusal = str(error)
     assert not refusal or refusal.endswith(("unexpected {", "unexpected }", "never closed"))

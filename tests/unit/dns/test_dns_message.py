@@ -12,17 +12,17 @@ from hypothesis import strategies as st
 
 from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
-from wherry.dns.answer import Answer, Rcode, Record, Type
+from wherry.dns.answer import DnsAnswer, Rcode, RecordType, ResourceRecord
 from wherry.dns.message import (
-    Query,
-    Refusal,
+    DnsQuery,
+    RejectedQuery,
     build_query,
     build_reply,
     parse_query,
     parse_reply,
     same_question,
 )
-from wherry.dns.upstream import Servers, SocketUpstream, without_loops
+from wherry.dns.upstream import SocketUpstream, UpstreamServers, without_own_addresses
 
 NAME = ("web", "ns", "svc", "cluster", "local")
 
@@ -40,16 +40,17 @@ def asking(*name: str) -> bytes:
     return written
 
 
-def query(message: bytes, *, tcp: bool = False) -> Query:
+def query(message: bytes, *, tcp: bool = False) -> DnsQuery:
     found = parse_query(message, tcp=tcp)
-    assert isinstance(found, Query), found
+    assert isinstance(found, DnsQuery), found
     return found
 
 
-def addresses(count: int) -> Answer:
-    return Answer(
+def addresses(count: int) -> DnsAnswer:
+    return DnsAnswer(
         records=tuple(
-            Record(NAME, Type.A, 5, IPv4Address(f"10.{n // 250}.0.{n % 250}")) for n in range(count)
+            ResourceRecord(NAME, RecordType.A, 5, IPv4Address(f"10.{n // 250}.0.{n % 250}"))
+            for n in range(count)
         )
     )
 
@@ -110,7 +111,7 @@ def header(flags: int, questions: int = 1) -> bytes:
 )  # fmt: skip
 def test_what_is_no_query_of_ours(message: bytes, rcode: int | None) -> None:
     found = parse_query(message, tcp=False)
-    assert isinstance(found, Refusal)
+    assert isinstance(found, RejectedQuery)
     if rcode is None:
         assert found.reply is None
     else:
@@ -122,7 +123,7 @@ def test_what_is_no_query_of_ours(message: bytes, rcode: int | None) -> None:
 
 def test_an_unknown_edns_version_is_refused() -> None:
     found = parse_query(packed(udp_len=1232, version=1), tcp=False)
-    assert isinstance(found, Refusal)
+    assert isinstance(found, RejectedQuery)
     assert found.reply is not None
     (option,) = DNSRecord.parse(found.reply).ar
     assert option.edns_rcode == 1, "BADVERS is 16: its high bits"
@@ -142,14 +143,14 @@ def test_no_damaged_query_breaks_the_server(at: list[tuple[int, int]], edns: boo
     for position, value in at:
         message[position % len(message)] = value
     found = parse_query(bytes(message), tcp=False)
-    if isinstance(found, Query):
-        reply = build_reply(found, Answer(Rcode.NXDOMAIN))
+    if isinstance(found, DnsQuery):
+        reply = build_reply(found, DnsAnswer(Rcode.NXDOMAIN))
         assert len(reply) <= found.reply_bytes
 
 
 @pytest.mark.parametrize("target", [("x" * 64,), ("a" * 63,) * 5, ("ü€",)])
 def test_a_name_that_cannot_be_written_is_a_failure_and_no_crash(target: tuple[str, ...]) -> None:
-    alias = Answer(records=(Record(NAME, Type.CNAME, 5, target),))
+    alias = DnsAnswer(records=(ResourceRecord(NAME, RecordType.CNAME, 5, target),))
     assert build_reply(query(packed()), alias)[3] & 0xF == 2
     assert build_query(5, target, 1) is None
 
@@ -182,7 +183,7 @@ def test_a_reply_counts_without_its_records_and_an_error_without_the_question() 
 def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
     said: list[str] = []
     text = ""
-    servers = Servers([], lambda: text, [("10.96.0.10", 53)], said.append)
+    servers = UpstreamServers([], lambda: text, [("10.96.0.10", 53)], said.append)
     assert servers() == servers() == []
     assert said == ["no upstream server: only names of the cluster can be answered"]
     text = "# c\nsearch x\nnameserver 192.0.2.1 # one\nnameserver fd00::1\nnameserver\nnameserver 192.0.2.1\n"
@@ -191,20 +192,20 @@ def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
 
 
 def test_upstream_servers_that_were_given_stay() -> None:
-    servers = Servers([("192.0.2.2", 5353)], lambda: "nameserver 192.0.2.1\n", [], str)
+    servers = UpstreamServers([("192.0.2.2", 5353)], lambda: "nameserver 192.0.2.1\n", [], str)
     assert servers() == [("192.0.2.2", 5353)]
 
 
 def test_we_do_not_ask_ourselves() -> None:
     said: list[str] = []
     servers = [("10.96.0.10", 53), ("192.0.2.1", 53)]
-    assert without_loops(servers, [("10.96.0.10", 53)], said.append) == [("192.0.2.1", 53)]
+    assert without_own_addresses(servers, [("10.96.0.10", 53)], said.append) == [("192.0.2.1", 53)]
     assert said == ["upstream 10.96.0.10:53 is this server itself; not used"]
 
 
 def test_silent_servers_hold_few_queries_and_leave_room_for_other_servers() -> None:
     class Silent(SocketUpstream):
-        async def _ask_udp(self, server, message):
+        async def _query_udp(self, server, message):
             await asyncio.sleep(0 if server == ("192.0.2.2", 53) else 60)
             return message
 

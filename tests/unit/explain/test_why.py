@@ -29,11 +29,11 @@ from wherry.api.kinds import (
 )
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref
-from wherry.explain.answer import Answer, Table, format_json
-from wherry.explain.ask import ask, parse_object
+from wherry.explain.answer import Answer, DetailTable, format_json
+from wherry.explain.ask import explain_with_evidence, parse_object
 from wherry.explain.reader import CachedReader
 from wherry.explain.text import format_text
-from wherry.scheduler.config.configuration import PUBLISHED, published
+from wherry.scheduler.config.configuration import PUBLISHED, published_configuration
 
 Json = dict[str, Any]
 AGO = format_time(NOW - 60)
@@ -94,7 +94,7 @@ def why(
     kind: Kind, name: str, *objects: Json, forbidden: tuple[str, ...] = (), verbose: bool = False
 ) -> str:
     reader = CachedReader(MemoryReader(objects, forbidden=forbidden), thorough=verbose)
-    return format_text(ask(kind, name, "default", reader), verbose=verbose)
+    return format_text(explain_with_evidence(kind, name, "default", reader), verbose=verbose)
 
 
 def test_an_image_that_the_node_has_under_another_name() -> None:
@@ -446,9 +446,9 @@ def test_the_answer_follows_the_configuration_of_the_running_scheduler() -> None
     assert "no scheduler named brave" in why(POD, "p", *objects)
     plugins = {"filter": {"disabled": [{"name": "TaintToleration"}]}}
     head = {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration"}
-    told = published({**head, "profiles": [{"plugins": plugins}]}, "brave")
+    told = published_configuration({**head, "profiles": [{"plugins": plugins}]}, "brave")
     assert "would fit on a now" in why(POD, "p", *objects, lease("second", 1, told))
-    default = lease("kube-scheduler", 1, published(None, "brave"))
+    default = lease("kube-scheduler", 1, published_configuration(None, "brave"))
     assert "untolerated taint a:NoSchedule" in why(POD, "p", *objects, default)
     assert "no scheduler runs" in why(POD, "p", *objects, lease("second", 99, told))
 
@@ -468,7 +468,7 @@ def test_nothing_that_users_write_reaches_the_terminal_as_a_command() -> None:
         evil,
         evil,
         evil,
-        details=(Table("EVENTS", ("MESSAGE",), [(evil,)]),),
+        details=(DetailTable("EVENTS", ("MESSAGE",), [(evil,)]),),
     )
     text = format_text(answer, verbose=True)
     assert all(line.isprintable() for line in text.split("\n"))

@@ -4,7 +4,7 @@ import pytest
 
 from support.controllers.why_reader import MemoryReader
 from wherry.api.kinds import INGRESS
-from wherry.explain.acme import check
+from wherry.explain.acme import check_certificates
 from wherry.explain.reader import CachedReader
 
 WEB = {
@@ -47,11 +47,11 @@ def record(ready, failed):
     ],
 )
 def test_the_certificate_of_an_ingress(objects, said):
-    found = check(INGRESS, WEB, CachedReader(MemoryReader(objects)))
+    found = check_certificates(INGRESS, WEB, CachedReader(MemoryReader(objects)))
     assert [(each.state, each.reason) for each in found] == said
 
 
 def test_the_remedy_is_a_field() -> None:
     reader = CachedReader(MemoryReader([record(ready=True, failed=True)]))
-    (found,) = check(INGRESS, WEB, reader)
+    (found,) = check_certificates(INGRESS, WEB, reader)
     assert (found.cause.endswith(": refused"), found.helps) == (True, "wait; or not")

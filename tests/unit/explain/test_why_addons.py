@@ -7,9 +7,9 @@ from support.controllers.why_questions import made, policy
 from wherry.api.kinds import POD, SERVICE
 from wherry.api.objects.service import IMPORT_LABEL, derived_name
 from wherry.control.explanation import Ref
-from wherry.explain.ask import ask
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.packet import path
-from wherry.explain.survey import survey
+from wherry.explain.survey import run_survey
 
 NAME, DERIVED = "web.shop.svc.clusterset.local", derived_name("web")
 CLIENT, WEB = o.running("client", "10.244.1.5", "a"), o.running("web", "10.244.2.7", "b", 8080)
@@ -76,18 +76,18 @@ FAR = imported(peer=True)
 )  # fmt: skip
 def test_the_way_to_an_import(objects, reason, words):
     reader = o.reader(*o.NETWORK, CLIENT, *objects)
-    last = path.follow(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]
+    last = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]
     assert (last.reason, words in last.text) == (reason, True), last
 
 
 def test_who_may_not_read_links_is_told_so():
     reader = o.reader(*o.NETWORK, CLIENT, *FAR, link(), forbidden=("ClusterLink",))
-    found = path.follow(reader, Ref(POD, "client", "shop"), NAME, 80)
+    found = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80)
     assert (found.state, found.steps[-1].reason) == ("waiting", "Forbidden")
 
 
 def test_the_service_of_an_import_needs_no_selector():
-    answer = ask(SERVICE, DERIVED, "shop", o.reader(*imported()))
+    answer = explain_with_evidence(SERVICE, DERIVED, "shop", o.reader(*imported()))
     assert "wherry why -n shop service/web in the clusters that export it" in answer.helps
 
 
@@ -95,5 +95,5 @@ def test_the_service_of_an_import_needs_no_selector():
 def test_a_sidecar_that_nothing_serves_is_a_problem(binding, told):
     pod = WEB | {"metadata": WEB["metadata"] | {"labels": {"wherry.io/sidecar": "true"}}}
     reader = o.reader(*o.NETWORK, CLIENT, pod, made("ClusterRoleBinding", binding) | RBAC)
-    assert [each.answer.subject for each in survey(reader, "shop").problems] == told
-    assert (ask(POD, "web", "shop", reader).reason == "MeshOff") == bool(told)
+    assert [each.answer.kubectl_name for each in run_survey(reader, "shop").problems] == told
+    assert (explain_with_evidence(POD, "web", "shop", reader).reason == "MeshOff") == bool(told)

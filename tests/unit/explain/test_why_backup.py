@@ -10,9 +10,9 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.objects.storage import BIND_COMPLETED, PROVISIONED_BY
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.explain.answer import walk
-from wherry.explain.ask import ask
-from wherry.explain.survey import survey
+from wherry.explain.answer import walk_answers
+from wherry.explain.ask import explain_with_evidence
+from wherry.explain.survey import run_survey
 from wherry.explain.text import format_text
 
 ON = made("ClusterRoleBinding", "wherry:backup") | {"apiVersion": "rbac.authorization.k8s.io/v1"}
@@ -46,15 +46,18 @@ def claim(hours_ago: float | None, problem: str = "") -> list[dict]:
 )
 def test_reasons(objects, forbidden, reasons):
     reader = o.reader(*objects, forbidden=forbidden)
-    assert {each.reason for each in walk(ask(CLAIM, "uploads", "shop", reader))} - {
-        "Bound"
-    } == reasons
+    assert {
+        each.reason
+        for each in walk_answers(explain_with_evidence(CLAIM, "uploads", "shop", reader))
+    } - {"Bound"} == reasons
 
 
 def test_the_list_and_the_manual():
     reader = o.reader(*claim(None, "node node-2 is not Ready"), ON, o.node("a"))
-    assert [each.answer.reason for each in survey(reader, "shop").problems] == ["NoRecentBackup"]
-    said = format_text(ask(CLAIM, "uploads", "shop", reader))
+    assert [each.answer.reason for each in run_survey(reader, "shop").problems] == [
+        "NoRecentBackup"
+    ]
+    said = format_text(explain_with_evidence(CLAIM, "uploads", "shop", reader))
     assert said.replace("shop", "photos") in MANUAL.read_text()
 
 
@@ -69,5 +72,5 @@ def test_the_list_and_the_manual():
 def test_what_alerts_send(key, said):
     one, volume = claim(3)
     one["metadata"]["annotations"][key] = "x"
-    found = survey(o.reader(one, volume, ON, o.node("a")), "").problems
+    found = run_survey(o.reader(one, volume, ON, o.node("a")), "").problems
     assert [(each.answer.state, each.answer.reason) for each in found] == [said]

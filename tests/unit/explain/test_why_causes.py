@@ -24,10 +24,10 @@ from support.controllers.why_reader import NOW, MemoryReader
 from wherry.api.kinds import KINDS, Kind
 from wherry.api.times import format_time
 from wherry.explain.answer import to_json
-from wherry.explain.ask import ask
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
-from wherry.explain.survey import format_survey, survey
+from wherry.explain.survey import format_survey, run_survey
 from wherry.explain.text import format_text
 
 Json = dict[str, Any]
@@ -291,7 +291,7 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
 def test_state_reason_and_cause(name: str) -> None:
     objects, verdict, said = CASES[name]
     kind, meta = BY_NAME[objects[0]["kind"]], objects[0]["metadata"]
-    answer = ask(kind, meta["name"], "shop", o.reader(*objects))
+    answer = explain_with_evidence(kind, meta["name"], "shop", o.reader(*objects))
     assert f"{answer.state} {answer.reason}" == verdict
     assert said in format_text(answer)
 
@@ -304,7 +304,9 @@ def test_a_volume_that_another_claim_names_is_not_offered(name: str) -> None:
 
     def text(*more: Json) -> str:
         return format_text(
-            ask(BY_NAME["PersistentVolumeClaim"], "data", "shop", o.reader(*objects, *more))
+            explain_with_evidence(
+                BY_NAME["PersistentVolumeClaim"], "data", "shop", o.reader(*objects, *more)
+            )
         )
 
     assert "persistentvolume/v" in text()
@@ -313,7 +315,9 @@ def test_a_volume_that_another_claim_names_is_not_offered(name: str) -> None:
 
 def test_json_keeps_its_keys_and_has_full_references() -> None:
     answer = to_json(
-        ask(BY_NAME["Service"], "web", "shop", o.reader(*CASES["a Service behind deny-all"][0]))
+        explain_with_evidence(
+            BY_NAME["Service"], "web", "shop", o.reader(*CASES["a Service behind deny-all"][0])
+        )
     )
     assert answer.keys() >= {"subject", "cause", "helps", "next", "because", "details"}
     assert answer["object"] == {
@@ -341,7 +345,7 @@ def test_a_restarted_container_is_cured_by_running_longer(
     obj = o.owned(o.running("web", "10.244.2.7", "b"), "ReplicaSet", "web")
     obj["status"]["containerStatuses"][0] |= {"restartCount": 5, "lastState": {"terminated": end}}
     reader = o.reader(obj, workload("web", kind="ReplicaSet"), o.node("b"))
-    assert ask(BY_NAME["ReplicaSet"], "web", "shop", reader).state == state
+    assert explain_with_evidence(BY_NAME["ReplicaSet"], "web", "shop", reader).state == state
 
 
 NO_CONFIG = {"waiting": {"reason": "CreateContainerConfigError", "message": "not found"}}
@@ -378,7 +382,7 @@ def test_one_line_for_each_cause() -> None:
         cron(suspend=True),
         *application("web", 3),
     )
-    found = survey(reader, "shop")
+    found = run_survey(reader, "shop")
     assert [
         (str(p.answer.about), p.answer.state, [str(ref) for ref in p.affected])
         for p in found.problems
@@ -406,7 +410,7 @@ def test_pods_without_a_controller_that_fail_alike_are_one_problem() -> None:
 
     pods = [bare(f"p{number}", "a", "ssd") for number in range(30)]
     others = bare("other-image", "b", "ssd"), bare("other-cause", "a", "hdd")
-    found = survey(o.reader(o.node("a"), *pods, *others), "shop")
+    found = run_survey(o.reader(o.node("a"), *pods, *others), "shop")
     assert {p.answer.about.name: len(p.affected) for p in found.problems} == {
         "other-cause": 0,
         "other-image": 0,
@@ -421,7 +425,7 @@ def test_a_claim_is_not_among_those_that_it_affects() -> None:
         pod("p", volumes=MOUNTS),
         workload("web", kind="ReplicaSet", volumes=MOUNTS),
     )
-    (problem,) = survey(o.reader(o.node("a"), *objects), "shop").problems
+    (problem,) = run_survey(o.reader(o.node("a"), *objects), "shop").problems
     assert problem.answer.cause == "is Pending: there is no StorageClass gone"
     assert [str(ref) for ref in problem.affected] == ["replicaset/web", "pod/p"]
 
@@ -445,7 +449,7 @@ def test_more_objects_need_no_more_requests() -> None:
     def requests(size: int) -> Counter[str]:
         objects = [obj for n in range(size) for obj in application(f"web{n}", size)]
         counting = Counting(o.memory(o.node("a"), *objects))
-        assert len(survey(CachedReader(counting)).problems) == 1
+        assert len(run_survey(CachedReader(counting)).problems) == 1
         return counting.requests
 
     assert requests(12) == requests(1)

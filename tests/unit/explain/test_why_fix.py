@@ -12,9 +12,9 @@ from wherry.api.kinds import DEPLOYMENT, POD, ROLE, SERVICE
 from wherry.control.explanation import Ref
 from wherry.explain import fix
 from wherry.explain.answer import to_json
-from wherry.explain.ask import ask
-from wherry.explain.pods.manifest import Manifest
-from wherry.explain.survey import format_survey, survey
+from wherry.explain.ask import explain_with_evidence
+from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.survey import format_survey, run_survey
 from wherry.explain.text import format_text
 from wherry.explain.views import Pod
 
@@ -25,7 +25,7 @@ WEB = Ref(SERVICE, "web", "shop")
 def test_a_name_reaches_kubectl_as_it_is(name: str) -> None:
     role = reader_of("deployments") | {"metadata": {"name": name}}
     role["rules"][0]["verbs"] = ["get", "'\n\x1b$(echo x)"]
-    answer = ask(ROLE, name, "shop", o.reader(role))
+    answer = explain_with_evidence(ROLE, name, "shop", o.reader(role))
     (line,) = (each for each in format_text(answer).splitlines() if each.startswith("  kubectl"))
     assert line.isprintable()
     script = f'kubectl() {{ printf "%s\\0" "$@"; }}\n{line}'
@@ -39,7 +39,7 @@ def test_a_name_reaches_kubectl_as_it_is(name: str) -> None:
 
 def test_a_name_that_cannot_be_printed_gets_no_command() -> None:
     role = reader_of("deployments") | {"metadata": {"name": "a\nb"}}
-    assert "kubectl" not in format_text(ask(ROLE, "a\nb", "shop", o.reader(role)))
+    assert "kubectl" not in format_text(explain_with_evidence(ROLE, "a\nb", "shop", o.reader(role)))
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_a_name_that_cannot_be_printed_gets_no_command() -> None:
     ],
 )
 def test_what_would_undo_it(meta: dict, words: str) -> None:
-    found = fix.patch(WEB, {}, o.reader(service("web") | {"metadata": {"name": "web", **meta}}))
+    found = fix.patch_fix(WEB, {}, o.reader(service("web") | {"metadata": {"name": "web", **meta}}))
     assert words in found.undone_by
     assert bool(words) == bool(found.undone_by)
 
@@ -66,15 +66,25 @@ def test_a_container_that_the_workload_lacks_gets_no_patch() -> None:
     pod = o.owned(o.running("app", "10.244.2.7", "a", 80), "StatefulSet", "db")
     pod["spec"]["containers"].append({"name": "injected", "image": "proxy"})
     reader = o.reader(pod, workload("db", kind="StatefulSet"))
-    meta = reader.one(POD, Pod, "app", "shop").metadata
-    assert Manifest.of(meta, "injected", reader).fix({"stdin": True}) is None
-    assert Manifest.of(meta, "main", reader).fix({"image": "db"}) is None  # it has that already
-    assert Manifest.of(meta, "main", reader).fix({"stdin": True}).writes[0].about.name == "db"
+    meta = reader.get_object(POD, Pod, "app", "shop").metadata
+    assert ContainerManifest.from_pod(meta, "injected", reader).patch_fix({"stdin": True}) is None
+    assert (
+        ContainerManifest.from_pod(meta, "main", reader).patch_fix({"image": "db"}) is None
+    )  # it has that already
+    assert (
+        ContainerManifest.from_pod(meta, "main", reader)
+        .patch_fix({"stdin": True})
+        .writes[0]
+        .about.name
+        == "db"
+    )
 
 
 def test_a_numbered_sibling_is_no_misspelling() -> None:
     objects = made("ConfigMap", "settings-1"), workload("web", **using("settings-2"))
-    assert "kubectl" not in format_text(ask(DEPLOYMENT, "web", "shop", o.reader(*objects)))
+    assert "kubectl" not in format_text(
+        explain_with_evidence(DEPLOYMENT, "web", "shop", o.reader(*objects))
+    )
 
 
 def test_an_odd_object_is_named_and_the_list_goes_on() -> None:
@@ -82,7 +92,7 @@ def test_an_odd_object_is_named_and_the_list_goes_on() -> None:
     nested = made("NetworkPolicy", "odd", {"podSelector": {}, "ingress": [{"ports": [7]}]})
     pod = o.running("app", "10.244.2.7", "a", 80)
     objects = odd, nested, pod, workload("web", **using("settings"))
-    text = format_survey(survey(o.reader(*objects), "shop"), "shop")
+    text = format_survey(run_survey(o.reader(*objects), "shop"), "shop")
     assert "configmap/settings does not exist" in text
     assert "service/odd (cannot be" in text
     assert "networkpolicy/odd (cannot be" in text

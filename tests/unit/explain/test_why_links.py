@@ -9,7 +9,7 @@ import pytest
 from support.controllers import why_managed as m
 from support.controllers import why_objects as o
 from support.controllers.why_questions import autoscaler, ingress, job, made, service, workload
-from wherry.explain.survey import format_survey, survey
+from wherry.explain.survey import format_survey, run_survey
 from wherry.explain.text import format_text
 
 Json = dict[str, Any]
@@ -175,7 +175,7 @@ def test_state_and_first_line(objects: list[Json], state: str, says: str) -> Non
     text = format_text(answer)
     assert answer.state == state, text
     assert says in text.splitlines()[0], text
-    found = survey(m.cluster(objects))
+    found = run_survey(m.cluster(objects))
     assert "cannot be" not in " ".join(found.unchecked)
     if state == "broken":
         assert says in format_survey(found, "")
@@ -236,5 +236,5 @@ def test_what_may_not_be_read_is_named() -> None:
         ("Repository", "repositorys"),
         ("CustomResourceDefinition", "customresourcedefinitions"),
     ):
-        text = format_survey(survey(m.cluster(objects, (kind,)), "shop"), "shop")
+        text = format_survey(run_survey(m.cluster(objects, (kind,)), "shop"), "shop")
         assert named in text.splitlines()[-1]

@@ -38,13 +38,13 @@ from wherry.api.kinds import (
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, to_json
-from wherry.explain.ask import ask
-from wherry.explain.fix import command
-from wherry.explain.observe.output import split, telling
-from wherry.explain.packet.path import follow
+from wherry.explain.ask import explain_with_evidence
+from wherry.explain.fix import format_fix_command
+from wherry.explain.observe.output import pick_informative_lines, split_log_lines
+from wherry.explain.packet.path import trace_connection
 from wherry.explain.reader import MAX_REQUESTS, CachedReader
 from wherry.explain.references import HTTP_ROUTE
-from wherry.explain.survey import format_survey, survey
+from wherry.explain.survey import format_survey, run_survey
 from wherry.explain.text import format_text
 
 Json = dict[str, Any]
@@ -72,7 +72,7 @@ class Observed:
 
 
 def why(kind: Kind, name: str, *objects: Json, **answers: Any) -> Answer:
-    return ask(kind, name, "shop", CachedReader(Observed(objects, answers)))
+    return explain_with_evidence(kind, name, "shop", CachedReader(Observed(objects, answers)))
 
 
 def app(spec: Json | None = None, **container: Any) -> Json:
@@ -358,7 +358,7 @@ def test_the_telling_lines_are_errors_and_the_end() -> None:
     frames = "".join(f"\tat a.b.C.m{name}(C.java:1)\n" for name in "abcdefgh")
     steps = "".join(f"step {name}\n" for name in "abcdefgh")
     text = f"\x1b[31mCaused by: no disk\x1b[0m\r\n{frames}{steps}1 bye\n2 bye\n{'x' * 9999}\n\n"
-    assert telling(split(text)) == (
+    assert pick_informative_lines(split_log_lines(text)) == (
         "Caused by: no disk",
         "step g",
         "step h",
@@ -433,7 +433,9 @@ def test_a_pod_that_its_twin_contradicts_may_be_a_standby(failure: str) -> None:
     objects = pod, unhealthy(f"Readiness probe failed: {failure}")
     assert why(POD, "app", *objects).state == "broken"
     assert why(POD, "app", *objects, o.owned(DB, "StatefulSet", "db")).state == "waiting"
-    found = survey(CachedReader(Observed((*objects, o.owned(DB, "StatefulSet", "db")), {})), "shop")
+    found = run_survey(
+        CachedReader(Observed((*objects, o.owned(DB, "StatefulSet", "db")), {})), "shop"
+    )
     assert [p.answer.state for p in found.problems if p.answer.about.name == "app"] == ["waiting"]
 
 
@@ -463,7 +465,7 @@ def test_a_host_alias_hides_a_service(name: str, address: str, state: str, conne
     client = app({"hostAliases": [{"ip": address, "hostnames": [name]}]})
     observed = Observed((client, *SURROUNDINGS), {"connect": {"outcome": "connected"}})
     ends = Ref(POD, "app", "shop"), Ref(SERVICE, "db", "shop")
-    path = follow(CachedReader(observed), *ends, connect=connect)
+    path = trace_connection(CachedReader(observed), *ends, connect=connect)
     assert (path.state, "hostAliases" in path.summary) == (state, state == "waiting")
 
 
@@ -500,7 +502,10 @@ def test_advice_is_printed_once() -> None:
 def test_a_pod_of_an_older_template_needs_only_to_be_deleted() -> None:
     owner = workload("db", kind="StatefulSet") | {"status": {"updateRevision": "new"}}
     pod = o.owned(o.stuck(app(), CRASHED), "StatefulSet", "db")
-    assert command(why(POD, "app", pod, owner).fix) == "kubectl delete pod/app -n shop --wait=false"
+    assert (
+        format_fix_command(why(POD, "app", pod, owner).fix)
+        == "kubectl delete pod/app -n shop --wait=false"
+    )
     pod["metadata"]["labels"]["controller-revision-hash"] = "new"
     assert "delete" not in why(POD, "app", pod, owner).helps
 
@@ -518,7 +523,7 @@ def test_a_pod_that_holds_a_deleted_claim_is_named() -> None:
         "finalizers": ["kubernetes.io/pvc-protection"],
     }
     answer = why(PERSISTENT_VOLUME_CLAIM, "data", held, app({"volumes": MOUNTS}))
-    assert (answer.state, command(answer.fix)) == (
+    assert (answer.state, format_fix_command(answer.fix)) == (
         "broken",
         "kubectl delete pod/app -n shop --wait=false",
     )
@@ -562,13 +567,13 @@ def test_a_program_that_has_just_begun_may_listen_later() -> None:
 def test_requests_for_evidence_are_bounded() -> None:
     pods = [o.running(f"p{n}", "10.244.2.7", "b", image=f"i{n}") for n in range(MAX_REQUESTS + 9)]
     silent = Observed(pods, {"log": BadGatewayError("no answer")})
-    survey(CachedReader(silent), "shop")
+    run_survey(CachedReader(silent), "shop")
     assert len(silent.requests) == 1
     many = Observed(pods, {"log": ""})
-    survey(CachedReader(many, without=("recent output",)), "shop")
+    run_survey(CachedReader(many, without=("recent output",)), "shop")
     assert not many.requests
     assert "Not checked for every object" in format_survey(
-        survey(CachedReader(many), "shop"), "shop"
+        run_survey(CachedReader(many), "shop"), "shop"
     )
     assert len(many.requests) == MAX_REQUESTS
 
@@ -581,7 +586,7 @@ def test_a_real_connection_decides(outcome: str, summary: str) -> None:
     observed = Observed((app(), *SURROUNDINGS), {"connect": {"outcome": outcome}})
     ends = Ref(POD, "app", "shop"), Ref(SERVICE, "db", "shop")
     assert (
-        follow(CachedReader(observed), *ends, connect=True).summary
+        trace_connection(CachedReader(observed), *ends, connect=True).summary
         == f"pod/app {summary} service/db"
     )
     assert observed.requests[-1].endswith("/app/exec?connect=db.shop.svc.cluster.local.&port=80")
@@ -620,7 +625,7 @@ def test_what_runs_out(data: dict[str, bytes], verdict: str) -> None:
 
 def test_a_certificate_of_an_ingress_near_its_end_is_what_alerts_send() -> None:
     web = ingress("db", tls=[{"secretName": "s"}])
-    found = survey(o.reader(web, secret("s", tls_crt=certificate(3))), "").problems
+    found = run_survey(o.reader(web, secret("s", tls_crt=certificate(3))), "").problems
     assert ("broken", "CertificateExpiring") in [
         (it.answer.state, it.answer.reason) for it in found
     ]
@@ -656,7 +661,7 @@ def test_an_ingress_is_judged_without_its_events(ingresses: list[Json], verdict:
 def test_a_secret_that_may_not_be_read_closes_no_ingress() -> None:
     protected = annotated(auth_type="basic", auth_secret="users")
     reader = o.reader(protected, *SURROUNDINGS, forbidden=("Secret", "IngressClass"))
-    assert ask(INGRESS, "db", "shop", reader).state == "fine"
+    assert explain_with_evidence(INGRESS, "db", "shop", reader).state == "fine"
     warned = made(
         "Event",
         "e",
@@ -665,7 +670,7 @@ def test_a_secret_that_may_not_be_read_closes_no_ingress() -> None:
         message="Secret 'shop/users' not found",
     )
     reader = o.reader(protected, warned, *SURROUNDINGS, forbidden=("Secret", "IngressClass"))
-    assert ask(INGRESS, "db", "shop", reader).state == "hint"
+    assert explain_with_evidence(INGRESS, "db", "shop", reader).state == "hint"
     assert why(INGRESS, "db", OURS, protected, *SURROUNDINGS).reason == "Closed"
 
 
@@ -726,7 +731,7 @@ def test_a_ready_pod_that_keeps_logging_errors_is_a_hint() -> None:
 
 def test_kubernetes_is_not_asked_for_what_only_wherry_has() -> None:
     server = Observed([DB, *o.served("db", DB)], {"version": "v1.34.3"})
-    text = format_text(ask(SERVICE, "db", "shop", CachedReader(server)))
+    text = format_text(explain_with_evidence(SERVICE, "db", "shop", CachedReader(server)))
     assert text.endswith("Not checked: where pods listen (Kubernetes does not report this).\n")
     assert all("/log?" in path for path in server.requests)
 

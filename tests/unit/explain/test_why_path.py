@@ -26,10 +26,10 @@ FROM, TO = Ref(POD, "client", "shop"), Ref(SERVICE, "web", "shop")
 
 def follow(
     *objects: Json, to: Ref | str = TO, port: int | str = 80, forbidden: tuple[str, ...] = ()
-) -> path.Path:
+) -> path.ConnectionTrace:
     """Later objects replace earlier ones of their name."""
     reader = o.reader(*o.NETWORK, CLIENT, *SERVED, *objects, forbidden=forbidden)
-    return path.follow(reader, FROM, to, port)
+    return path.trace_connection(reader, FROM, to, port)
 
 
 def test_every_step_of_a_connection_that_works() -> None:

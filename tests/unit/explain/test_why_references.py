@@ -8,8 +8,8 @@ import yaml
 from support.controllers.why_reader import MemoryReader
 from wherry.api import kinds
 from wherry.api.kinds import INGRESS, Kind
-from wherry.explain.ask import ask
-from wherry.explain.missing import missing
+from wherry.explain.ask import explain_with_evidence
+from wherry.explain.missing import explain_missing_references
 from wherry.explain.reader import CachedReader
 from wherry.explain.text import format_text
 
@@ -94,8 +94,8 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
 )
 def test_what_is_missing(kind: str, text: str, said: list[str]) -> None:
     reader = CachedReader(MemoryReader(yaml.safe_load(THERE)))
-    found = missing(KINDS[kind], made(KINDS[kind], text), reader)
-    assert [f"{each.subject} {each.cause.partition(', but')[0]}" for each in found] == said
+    found = explain_missing_references(KINDS[kind], made(KINDS[kind], text), reader)
+    assert [f"{each.kubectl_name} {each.cause.partition(', but')[0]}" for each in found] == said
 
 
 def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
@@ -106,7 +106,9 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
       rules: [{http: {paths: [{backend: {service: {name: webb}}}, {backend: {service: {name: web, port: {name: https}}}}]}}]
     """
     objects = [*yaml.safe_load(THERE), made(INGRESS, ingress)]
-    text = format_text(ask(INGRESS, "x", "a", CachedReader(MemoryReader(objects))))
+    text = format_text(
+        explain_with_evidence(INGRESS, "x", "a", CachedReader(MemoryReader(objects)))
+    )
     lines = [line for line in text.splitlines() if not line.startswith(("  ", "ingress/x"))]
     assert text.startswith("ingress/x is served by no controller: the cluster has no IngressClass.")
     assert lines[1:7] == [
@@ -119,4 +121,4 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
     ]
     assert "issuer/acme does not exist" in text
     blind = CachedReader(MemoryReader(objects, forbidden=("Secret",)))
-    assert "wildcard" not in format_text(ask(INGRESS, "x", "a", blind))
+    assert "wildcard" not in format_text(explain_with_evidence(INGRESS, "x", "a", blind))

@@ -7,8 +7,8 @@ import pytest
 from support.controllers import why_managed as m
 from support.controllers import why_objects as o
 from support.controllers.why_questions import MOUNTS, claim, made, pod, volume, workload
-from wherry.explain.fix import command
-from wherry.explain.survey import survey
+from wherry.explain.fix import format_fix_command
+from wherry.explain.survey import run_survey
 from wherry.explain.text import format_text
 
 Json = dict[str, Any]
@@ -52,7 +52,7 @@ def test_a_surge_pod_needs_the_host_port_of_its_daemon_sets_old_pod(holder: str)
     assert "The old pod of daemonset/proxy is in its way" in answer.cause
     assert "hostPort" not in answer.helps
     assert answer.fix is not None
-    assert command(answer.fix).startswith("kubectl patch daemonset/proxy")
+    assert format_fix_command(answer.fix).startswith("kubectl patch daemonset/proxy")
     assert answer.fix.writes[0].body == {
         "spec": {"updateStrategy": {"rollingUpdate": {"maxUnavailable": 1, "maxSurge": 0}}}
     }
@@ -80,7 +80,7 @@ def test_a_standby_replica_outlasts_the_progress_deadline(has_leader: bool, stat
     answer = m.why(objects)
     assert answer.state == state
     assert ("If it is a standby" in format_text(answer)) == has_leader
-    assert {each.answer.state for each in survey(m.cluster(objects)).problems} == {state}
+    assert {each.answer.state for each in run_survey(m.cluster(objects)).problems} == {state}
 
 
 def small_pool(**allocatable: str) -> list[Json]:

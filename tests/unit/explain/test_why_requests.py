@@ -10,8 +10,8 @@ from support.why.containers import route
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS
 from wherry.api.times import format_time
-from wherry.explain.ask import ask
-from wherry.explain.observe.access_log import NGINX, WHERRY, parse
+from wherry.explain.ask import explain_with_evidence
+from wherry.explain.observe.access_log import NGINX, WHERRY, parse_access_log
 from wherry.explain.reader import CachedReader
 from wherry.explain.text import format_text
 
@@ -57,7 +57,9 @@ class Server:
 
 
 def why(log, controller=WHERRY, **server):
-    return ask(INGRESS, "app", "shop", CachedReader(Server(log, controller, **server)))
+    return explain_with_evidence(
+        INGRESS, "app", "shop", CachedReader(Server(log, controller, **server))
+    )
 
 
 OK = haproxy(200)
@@ -104,7 +106,7 @@ def test_the_log_of_ingress_nginx_on_kubernetes():
         nginx(404, "10.244.2.7:8080 19 0.001 404"),
         nginx(413, "- - - -"),
     ]
-    assert [(r.status, r.by_pod) for _, r in parse(NGINX, "\n".join(lines))] == [
+    assert [(r.status, r.by_pod) for _, r in parse_access_log(NGINX, "\n".join(lines))] == [
         (502, False),
         (404, True),
         (413, False),

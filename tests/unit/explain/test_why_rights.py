@@ -5,8 +5,8 @@ import pytest
 from support.controllers import why_objects as o
 from support.controllers.why_questions import made, pod
 from wherry.api.objects import ObjectMeta
-from wherry.explain.observe.rights import refused_account
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.observe.rights import explain_rbac_denial
+from wherry.explain.pods.manifest import ContainerManifest
 
 LINE = 'User "system:serviceaccount:shop:dns" cannot list resource "services" in API group "" at the cluster scope'
 
@@ -30,8 +30,10 @@ def test_a_binding_is_named_only_if_its_own_subject_is_missing(subject_exists: b
     ]
     if subject_exists:
         objects.append(made("ServiceAccount", "dns", meta={"namespace": "default"}))
-    manifest = Manifest.of(ObjectMeta(name="dns", namespace="shop"), "main", o.reader(*objects))
-    found = refused_account(LINE, manifest)
+    manifest = ContainerManifest.from_pod(
+        ObjectMeta(name="dns", namespace="shop"), "main", o.reader(*objects)
+    )
+    found = explain_rbac_denial(LINE, manifest)
     assert found is not None
     assert ("clusterrolebinding/viewer" in found[0]) != subject_exists
     assert found[1].fix is None

@@ -19,8 +19,8 @@ from support.controllers.why_questions import (
     service,
     workload,
 )
-from wherry.explain.answer import walk
-from wherry.explain.survey import survey
+from wherry.explain.answer import walk_answers
+from wherry.explain.survey import run_survey
 from wherry.explain.text import format_text
 
 Json = dict[str, Any]
@@ -141,8 +141,8 @@ def test_state_and_words(objects: list[Json], state: str, says: str, never: str)
     assert answer.state == state, text
     assert says in text
     assert never not in text
-    assert any(each.fix for each in walk(answer)) == ("  kubectl " in text)
-    listed = survey(m.cluster(objects)).problems
+    assert any(each.fix for each in walk_answers(answer)) == ("  kubectl " in text)
+    listed = run_survey(m.cluster(objects)).problems
     if state != "broken":
         assert [each.answer.cause for each in listed if each.answer.state == "broken"] == []
 
@@ -216,7 +216,7 @@ def test_a_backlog_that_its_queue_confirms_is_a_hint(reasons: dict[str, str], st
     conditions = [m.condition(name, "False", why, "1 CPU more") for name, why in reasons.items()]
     objects = [queued, m.owned(m.custom("Workload", "job-task", conditions=conditions), queued)]
     assert ("1 CPU more" in format_text(m.why(objects))) == bool(reasons)
-    assert [each.answer.state for each in survey(m.cluster(objects)).problems] == [state]
+    assert [each.answer.state for each in run_survey(m.cluster(objects)).problems] == [state]
 
 
 def test_a_policy_that_may_not_be_read_may_allow_the_connection() -> None:

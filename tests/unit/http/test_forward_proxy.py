@@ -3,7 +3,7 @@
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.http.forward_proxy import from_environment, parse_proxy
+from wherry.http.forward_proxy import parse_proxy, proxy_from_environment
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from wherry.http.forward_proxy import from_environment, parse_proxy
     ],
 )
 def test_no_proxy(server: str, exempt: str, is_proxied: bool) -> None:
-    found = from_environment(server, {"https_proxy": "proxy:3128", "NO_PROXY": exempt})
+    found = proxy_from_environment(server, {"https_proxy": "proxy:3128", "NO_PROXY": exempt})
     assert found == ("proxy:3128" if is_proxied else "")
 
 

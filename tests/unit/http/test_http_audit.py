@@ -10,8 +10,8 @@ import pytest
 from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer
-from wherry.http.connection import Connection
-from wherry.http.message import Limits, Reply, Request, Response, Stream
+from wherry.http.connection import ServerConnection
+from wherry.http.message import Limits, Reply, Request, Response, StreamingResponse
 
 NAMED = b"%b %b HTTP/1.1\r\nHost: a\r\nAudit-ID: %b\r\n\r\n"
 AUDIT_ID = re.compile(rb"\r\nAudit-Id: ([^\r]+)\r\n")
@@ -24,7 +24,7 @@ async def line() -> AsyncGenerator[bytes, None]:
 
 async def handler(request: Request) -> Reply:
     if request.target == "/watch":
-        return Stream(line())
+        return StreamingResponse(line())
     if request.target == "/large":
         return Response(body=b"x" * 200_000)
     return await echo(request)
@@ -34,7 +34,7 @@ def ids(*requests: bytes, limits: Limits = DEFAULTS) -> list[bytes]:
     """Return the ids of the answers to the requests, which come one after the other."""
     found: list[bytes] = []
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         for request in requests:
             connection.data_received(request)
             await settle()

@@ -6,8 +6,8 @@ from typing import cast
 import pytest
 
 from support.apiserver.http_wire import GET, POST, FakeHost, Wire, echo, scenario, settle
-from wherry.http.bounds import Lane
-from wherry.http.connection import OUT_OF_TIME, Connection
+from wherry.http.bounds import InFlightCounter
+from wherry.http.connection import OUT_OF_TIME, ServerConnection
 from wherry.http.message import (
     Limits,
     Reply,
@@ -28,23 +28,23 @@ from wherry.http.message import (
     ],
 )
 def test_deadlines(sent: bytes, patience_s: float) -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(sent)
         await settle()
-        connection.check(patience_s - 0.5)
+        connection.check_deadlines(patience_s - 0.5)
         assert not wire.closed
-        connection.check(patience_s + 0.5)
+        connection.check_deadlines(patience_s + 0.5)
         assert wire.closed
 
     scenario(echo, story)
 
 
 def test_trickled_headers_do_not_move_the_deadline() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         for second, byte in enumerate(b"GET / HTTP/1.1"):
             host.now = float(second)
             connection.data_received(bytes([byte]))
-            connection.check(host.now)
+            connection.check_deadlines(host.now)
         assert wire.closed
 
     scenario(echo, story)
@@ -54,11 +54,11 @@ def test_trickled_headers_do_not_move_the_deadline() -> None:
 def test_a_handler_has_its_time_from_when_it_was_first_seen_at_work(
     seen_at: float, answers: list[str]
 ) -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/" + GET % b"/next")
         await settle()
         for now in (100.0, seen_at):
-            connection.check(now)
+            connection.check_deadlines(now)
             await settle()
         gate.set()
         await settle()
@@ -75,11 +75,11 @@ def test_a_handler_has_its_time_from_when_it_was_first_seen_at_work(
 
 
 def test_a_handler_that_is_out_of_time_and_cancelled_by_others_is_cancelled() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/")
         await settle()
-        connection.check(0.0)
-        connection.check(61.0)
+        connection.check_deadlines(0.0)
+        connection.check_deadlines(61.0)
         tasks[0].cancel()
         await settle()
         assert tasks[0].cancelled()
@@ -96,7 +96,7 @@ def test_a_handler_that_is_out_of_time_and_cancelled_by_others_is_cancelled() ->
 
 
 def test_too_many_requests_at_once_are_told_to_wait() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         host.flight.reads.count = 400
         connection.data_received(GET % b"/")
         await settle()
@@ -111,7 +111,7 @@ def test_too_many_requests_at_once_are_told_to_wait() -> None:
 
 
 def test_what_a_client_lets_us_hold_is_counted_until_it_is_done() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(POST % (b"/", 1000) + b"x" * 900)
         assert host.holdings.bytes == connection.held == 900
         connection.data_received(b"x" * 100 + GET % b"/")
@@ -133,7 +133,7 @@ def test_bodies_that_wait_for_their_turn_stop_a_connection_from_being_read() -> 
         await gate.wait()
         return await echo(request)
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         for _ in range(4):
             connection.data_received(POST % (b"/", 700) + b"x" * 600)
             await settle()
@@ -150,10 +150,10 @@ def test_bodies_that_wait_for_their_turn_stop_a_connection_from_being_read() -> 
 
 
 def test_the_slowest_is_cut_when_all_hold_too_much() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(POST % (b"/", 1000) + b"x" * 900)
         await settle()
-        other = Connection(host)
+        other = ServerConnection(host)
         others = Wire(other)
         other.connection_made(others)
         host.now = 5.0
@@ -173,4 +173,4 @@ def test_the_slowest_is_cut_when_all_hold_too_much() -> None:
 def test_a_lane_is_full_at_its_bound_and_never_without_one(
     most: int, count: int, full: bool
 ) -> None:
-    assert Lane(most, count).full is full
+    assert InFlightCounter(most, count).is_full is full

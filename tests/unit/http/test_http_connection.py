@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
-from wherry.http.connection import Connection
+from wherry.http.connection import ServerConnection
 from wherry.http.message import (
     Reply,
     Request,
@@ -18,7 +18,7 @@ from wherry.http.message import (
 
 
 def test_answers_come_in_the_order_of_requests() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"".join(GET % b"/%d" % i for i in range(50)))
         await settle()
         while not wire.reading:
@@ -31,7 +31,7 @@ def test_answers_come_in_the_order_of_requests() -> None:
 
 
 def test_errors_become_statuses_and_the_connection_lives() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/missing")
         await settle()
         assert wire.bodies()[0]["reason"] == "NotFound"
@@ -41,7 +41,7 @@ def test_errors_become_statuses_and_the_connection_lives() -> None:
 
 
 def test_a_bug_is_logged_and_not_told(caplog: pytest.LogCaptureFixture) -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         with caplog.at_level(logging.CRITICAL):
             connection.data_received(GET % b"/bug")
             await settle()
@@ -52,7 +52,7 @@ def test_a_bug_is_logged_and_not_told(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_a_malformed_request_is_answered_after_the_ones_before_it_and_ends_it() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/1" + b"GET / HTTP/1.1\r\nHost : b\r\n\r\n" + GET % b"/2")
         await settle()
         assert [b.get("target", b.get("code")) for b in wire.bodies()] == ["/1", 400]
@@ -62,7 +62,7 @@ def test_a_malformed_request_is_answered_after_the_ones_before_it_and_ends_it() 
 
 
 def test_expect_100_continue_is_answered_when_it_is_its_turn() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         head = b"POST /p HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
         connection.data_received(GET % b"/1" + head)
         await settle()
@@ -77,7 +77,7 @@ def test_expect_100_continue_is_answered_when_it_is_its_turn() -> None:
 
 
 def test_head_has_no_body_but_its_length() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"HEAD / HTTP/1.1\r\nHost: a\r\n\r\n")
         await settle()
         assert wire.sent.endswith(b"\r\n\r\n")
@@ -91,7 +91,7 @@ def test_large_answers_are_compressed_if_asked(size: int, packed: bool) -> None:
     async def big(request: Request) -> Reply:
         return Response(body=b"x" * size)
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"GET / HTTP/1.1\r\nHost: a\r\nAccept-Encoding: gzip\r\n\r\n")
         await settle()
         head, _, body = wire.sent.partition(b"\r\n\r\n")
@@ -102,11 +102,11 @@ def test_large_answers_are_compressed_if_asked(size: int, packed: bool) -> None:
 
 
 def test_draining_lets_a_request_finish() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/slow")
         await settle()
         host.draining = True
-        connection.end()
+        connection.begin_drain()
         gate.set()
         await settle()
         assert b"Connection: close" in wire.sent
@@ -125,7 +125,7 @@ def test_a_request_is_given_up_when_its_client_goes() -> None:
     """A client that gave up has asked again, and may have written something newer since."""
     done: list[str] = []
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/write" + GET % b"/next")
         await settle()
         wire.close()
@@ -149,7 +149,7 @@ def test_a_request_is_given_up_when_its_client_goes() -> None:
 
 
 def test_an_upgraded_client_that_sends_too_fast_is_not_read_from() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         head = b"GET /x HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n"
         connection.data_received(head)
         await settle()
@@ -176,7 +176,7 @@ def test_an_upgraded_client_that_sends_too_fast_is_not_read_from() -> None:
 
 
 def test_an_upgrade_gets_the_raw_connection() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         head = b"GET /x HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n"
         connection.data_received(head + b"early")
         await settle()
@@ -202,7 +202,7 @@ def test_an_upgrade_gets_the_raw_connection() -> None:
 
 
 def test_a_refused_upgrade_ends_the_connection() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         head = b"GET /missing HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n"
         connection.data_received(head + GET % b"/smuggled")
         await settle()

@@ -2,11 +2,11 @@
 
 import pytest
 
-from wherry.http.bounds import Holdings
+from wherry.http.bounds import BufferBudget
 
 
 class Client:
-    def __init__(self, holdings: Holdings, since: float) -> None:
+    def __init__(self, holdings: BufferBudget, since: float) -> None:
         self.held = 0
         self.gone = False
         self.asked = 0
@@ -17,9 +17,9 @@ class Client:
         self.asked += 1
         return self._since
 
-    def cut(self) -> None:
+    def drop_connection(self) -> None:
         self.gone = True
-        self._holdings.hold(self, 0, 0.0)
+        self._holdings.record_usage(self, 0, 0.0)
 
 
 @pytest.mark.parametrize(
@@ -35,23 +35,23 @@ class Client:
     ],
 )
 def test_who_is_cut(held: list[tuple[float, int]], now: float, cut: list[int]) -> None:
-    holdings = Holdings(100)
+    holdings = BufferBudget(100)
     clients = [Client(holdings, since) for since, _ in held]
     for client, (_, size) in zip(clients, held, strict=True):
-        holdings.hold(client, size, now)
+        holdings.record_usage(client, size, now)
     assert [n for n, client in enumerate(clients) if client.gone] == cut
     assert holdings.bytes == sum(client.held for client in clients)
     assert holdings.cut == len(cut)
 
 
 def test_who_is_slow_is_asked_once_a_tick_and_found_at_the_next() -> None:
-    holdings = Holdings(100)
+    holdings = BufferBudget(100)
     first, second = Client(holdings, 5.0), Client(holdings, 5.0)
-    holdings.hold(first, 80, 5.0)
-    holdings.hold(second, 60, 5.0)
-    holdings.hold(second, 65, 5.0)
+    holdings.record_usage(first, 80, 5.0)
+    holdings.record_usage(second, 60, 5.0)
+    holdings.record_usage(second, 65, 5.0)
     assert (first.gone, first.asked) == (False, 1)
-    holdings.hold(second, 70, 6.0)
+    holdings.record_usage(second, 70, 6.0)
     assert (first.gone, second.gone, holdings.bytes) == (True, False, 70)
-    holdings.hold(second, 0, 6.0)
+    holdings.record_usage(second, 0, 6.0)
     assert holdings.bytes == 0

@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 from support.apiserver.http_wire import GET, FakeHost, Wire, always, scenario, settle
-from wherry.http.connection import Connection
+from wherry.http.connection import ServerConnection
 from wherry.http.message import Limits, Response
 
 BODY = b"x" * (2 << 20)
@@ -23,7 +23,7 @@ class Slow(Wire):
 
 
 async def ask(host: FakeHost, count: int) -> list[Slow]:
-    clients = [Slow(Connection(host)) for _ in range(count)]
+    clients = [Slow(ServerConnection(host)) for _ in range(count)]
     for client in clients:
         client.connection.connection_made(client)
         client.connection.data_received(GET % b"/list")
@@ -37,13 +37,13 @@ async def pass_time(host: FakeHost, clients: list[Slow], reading: list[Slow], se
         for client in reading:
             client.connection.resume_writing()
         for client in clients:
-            client.connection.check(host.now)
+            client.connection.check_deadlines(host.now)
         await settle()
         assert host.holdings.bytes <= LIMITS.held_bytes
 
 
 def test_all_clients_that_read_get_their_answers() -> None:
-    async def story(_wire: Wire, _connection: Connection, host: FakeHost) -> None:
+    async def story(_wire: Wire, _connection: ServerConnection, host: FakeHost) -> None:
         clients = await ask(host, 12)
         await pass_time(host, clients, clients, 20)
         assert [(c.closed, c.taken > len(BODY)) for c in clients] == [(False, True)] * 12
@@ -55,7 +55,7 @@ def test_all_clients_that_read_get_their_answers() -> None:
 
 
 def test_clients_that_do_not_read_make_room_and_too_many_are_told_to_retry() -> None:
-    async def story(_wire: Wire, _connection: Connection, host: FakeHost) -> None:
+    async def story(_wire: Wire, _connection: ServerConnection, host: FakeHost) -> None:
         clients = await ask(host, 20)
         assert clients[-1].sent.startswith(b"HTTP/1.1 429")
         for client in clients[4:]:

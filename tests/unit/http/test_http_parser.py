@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.http.message import Limits, Peer, Request
+from wherry.http.message import Limits, RemoteClient, Request
 from wherry.http.parser import RequestParser
 
 LIMITS = Limits(header_bytes=2048, target_bytes=256, body_bytes=64)
@@ -15,7 +15,7 @@ class Parsed:
     def __init__(self, *pieces: bytes, limits: Limits = LIMITS) -> None:
         self.requests: list[Request] = []
         self.expects = 0
-        self.parser = RequestParser(limits, Peer(), self.requests.append, self._expect)
+        self.parser = RequestParser(limits, RemoteClient(), self.requests.append, self._expect)
         for piece in pieces:
             self.parser.feed(piece, lambda: True)
 
@@ -189,7 +189,7 @@ def test_repeated_headers_are_joined_and_kept_apart() -> None:
 
 def test_the_rest_waits_when_enough_requests_are_queued() -> None:
     requests: list[Request] = []
-    parser = RequestParser(LIMITS, Peer(), requests.append, lambda: None)
+    parser = RequestParser(LIMITS, RemoteClient(), requests.append, lambda: None)
     stream = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 2000
     rest = parser.feed(stream, lambda: len(requests) < 4)
     assert len(requests) < 1000
@@ -200,7 +200,7 @@ def test_the_rest_waits_when_enough_requests_are_queued() -> None:
 
 @pytest.mark.parametrize("what", [b"0\r\nX: ", b"1;", b'1;a="'])
 def test_what_is_neither_header_nor_body_is_bounded_too(what: bytes) -> None:
-    parser = RequestParser(LIMITS, Peer(), lambda _request: None, lambda: None)
+    parser = RequestParser(LIMITS, RemoteClient(), lambda _request: None, lambda: None)
     parser.feed(POST + b"Transfer-Encoding: chunked\r\n\r\n" + what, lambda: True)
     fed = 0
     while parser.refused is None and fed < 100_000:
@@ -212,11 +212,11 @@ def test_what_is_neither_header_nor_body_is_bounded_too(what: bytes) -> None:
 
 
 def test_what_came_of_a_request_is_forgotten_with_its_connection() -> None:
-    parser = RequestParser(LIMITS, Peer(), lambda _request: None, lambda: None)
+    parser = RequestParser(LIMITS, RemoteClient(), lambda _request: None, lambda: None)
     parser.feed(POST + b"Content-Length: 60\r\n\r\n" + b"x" * 50, lambda: True)
-    assert parser.held == 50
+    assert parser.buffered_bytes == 50
     parser.detach()
-    assert parser.held == 0
+    assert parser.buffered_bytes == 0
 
 
 def test_many_small_chunks_are_no_framing_too_much() -> None:

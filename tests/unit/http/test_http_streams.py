@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from support.apiserver.http_wire import GET, FakeHost, Wire, always, scenario, settle
-from wherry.http.connection import Connection
-from wherry.http.message import Response, Stream
+from wherry.http.connection import ServerConnection
+from wherry.http.message import Response, StreamingResponse
 
 
 async def ticks(log: list[str], gate: asyncio.Event) -> AsyncGenerator[bytes, None]:
@@ -23,7 +23,7 @@ async def ticks(log: list[str], gate: asyncio.Event) -> AsyncGenerator[bytes, No
 def test_a_stream_is_sent_in_chunks_as_it_comes() -> None:
     log: list[str] = []
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/watch")
         await settle()
         assert wire.sent.endswith(b"\r\n\r\n4\r\none\n\r\n")
@@ -37,20 +37,20 @@ def test_a_stream_is_sent_in_chunks_as_it_comes() -> None:
 
     gate = asyncio.Event()
 
-    scenario(always(lambda: Stream(ticks(log, gate))), story)
+    scenario(always(lambda: StreamingResponse(ticks(log, gate))), story)
 
 
 def test_a_stream_ends_with_its_client() -> None:
     log: list[str] = []
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/watch")
         await settle()
         wire.close()
         await settle()
         assert log == ["closed"]
 
-    scenario(always(lambda: Stream(ticks(log, asyncio.Event()))), story)
+    scenario(always(lambda: StreamingResponse(ticks(log, asyncio.Event()))), story)
 
 
 @pytest.mark.parametrize(("length", "end"), [(None, b"0\r\n\r\n"), (8, b"\r\n\r\none\n")])
@@ -59,17 +59,17 @@ def test_draining_ends_a_stream_as_far_as_it_came_and_closes(
 ) -> None:
     log: list[str] = []
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/watch")
         await settle()
         host.draining = True
-        connection.end()
+        connection.begin_drain()
         await settle()
         assert wire.sent.endswith(end)
         assert wire.closed
         assert log == ["closed"]
 
-    scenario(always(lambda: Stream(ticks(log, asyncio.Event()), length=length)), story)
+    scenario(always(lambda: StreamingResponse(ticks(log, asyncio.Event()), length=length)), story)
 
 
 def test_a_stream_waits_for_a_slow_client_who_is_cut_off_in_the_end() -> None:
@@ -80,24 +80,24 @@ def test_a_stream_waits_for_a_slow_client_who_is_cut_off_in_the_end() -> None:
             sent.append(number)
             yield b"x"
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.pause_writing()
         connection.data_received(GET % b"/watch")
         await settle()
         assert len(sent) <= 1
         host.now = 61.0
-        connection.check(host.now)
+        connection.check_deadlines(host.now)
         await settle()
         assert host.gone == 1
 
-    scenario(always(lambda: Stream(flood())), story)
+    scenario(always(lambda: StreamingResponse(flood())), story)
 
 
 def test_a_waiting_stream_is_pushed_to_until_its_client_is_slow_or_gone() -> None:
     log: list[str] = []
     gate = asyncio.Event()
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         assert not stream.push(b"early")
         connection.data_received(GET % b"/watch")
         await settle()
@@ -114,7 +114,7 @@ def test_a_waiting_stream_is_pushed_to_until_its_client_is_slow_or_gone() -> Non
         await settle()
         assert log == ["closed"]
 
-    stream = Stream(ticks(log, gate))
+    stream = StreamingResponse(ticks(log, gate))
 
     scenario(always(lambda: stream), story)
 
@@ -122,7 +122,7 @@ def test_a_waiting_stream_is_pushed_to_until_its_client_is_slow_or_gone() -> Non
 def test_a_large_body_is_sent_at_the_pace_of_its_client() -> None:
     body = bytes(range(256)) * 2048  # four slices, the first of them with the head
 
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         write = wire.write
 
         def full(data: Any) -> None:  # each write fills what the client has not taken
@@ -144,7 +144,7 @@ def test_a_large_body_is_sent_at_the_pace_of_its_client() -> None:
 
 
 def test_http_1_0_streams_end_with_the_connection() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"GET / HTTP/1.0\r\n\r\n")
         await settle()
         assert b"Transfer-Encoding" not in wire.sent
@@ -154,7 +154,7 @@ def test_http_1_0_streams_end_with_the_connection() -> None:
     gate = asyncio.Event()
     gate.set()
 
-    scenario(always(lambda: Stream(ticks([], gate))), story)
+    scenario(always(lambda: StreamingResponse(ticks([], gate))), story)
 
 
 async def parts(*pieces: bytes) -> AsyncGenerator[bytes, None]:
@@ -164,7 +164,7 @@ async def parts(*pieces: bytes) -> AsyncGenerator[bytes, None]:
 
 @pytest.mark.parametrize("pieces", [(b"hel", b"", b"lo"), (b"hello",), (b"", b"hello", b"")])
 def test_a_stream_that_says_its_length_has_no_chunks(pieces: tuple[bytes, ...]) -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         for asked, body in ((b"GET", b"hello"), (b"HEAD", b""), (b"GET", b"hello")):
             wire.sent = b""
             connection.data_received(b"%b / HTTP/1.1\r\nHost: a\r\n\r\n" % asked)
@@ -175,11 +175,11 @@ def test_a_stream_that_says_its_length_has_no_chunks(pieces: tuple[bytes, ...]) 
             assert sent == body
         assert not wire.closed
 
-    scenario(always(lambda: Stream(parts(*pieces), length=5)), story)
+    scenario(always(lambda: StreamingResponse(parts(*pieces), length=5)), story)
 
 
 def test_an_old_client_is_told_the_length_and_that_nothing_follows() -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"GET / HTTP/1.0\r\nHost: a\r\nConnection: keep-alive\r\n\r\n")
         await settle()
         head, _, sent = wire.sent.partition(b"\r\n\r\n")
@@ -188,7 +188,7 @@ def test_an_old_client_is_told_the_length_and_that_nothing_follows() -> None:
         assert sent == b""
         assert wire.closed
 
-    scenario(always(lambda: Stream(parts(b""), length=0)), story)
+    scenario(always(lambda: StreamingResponse(parts(b""), length=0)), story)
 
 
 @pytest.mark.parametrize(
@@ -203,11 +203,11 @@ def test_an_old_client_is_told_the_length_and_that_nothing_follows() -> None:
 def test_a_stream_of_another_length_than_it_said_is_cut_off(
     pieces: tuple[bytes, ...], length: int, taken: bytes
 ) -> None:
-    async def story(wire: Wire, connection: Connection, host: FakeHost) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/1" + GET % b"/2")
         await settle()
         assert wire.sent.count(b"HTTP/1.1 200") == 1
         assert wire.sent.partition(b"\r\n\r\n")[2] == taken
         assert wire.closed
 
-    scenario(always(lambda: Stream(parts(*pieces), length=length)), story)
+    scenario(always(lambda: StreamingResponse(parts(*pieces), length=length)), story)

@@ -25,17 +25,17 @@ def test_the_committed_definitions_are_what_the_script_generates() -> None:
 
 def test_every_row_and_every_body_has_a_definition() -> None:
     schema = get_schema()
-    for row in CATALOGUE.rows:
+    for row in CATALOGUE.served_resources:
         if row.answered_by == "metrics":
             continue  # metrics-server describes its own
-        assert schema.knows(row.kind), row.kind
+        assert schema.has_definition(row.kind), row.kind
         if row.storage_prefix:
             listed = (row.kind.group, row.kind.version, f"{row.kind.kind}List")
-            assert schema.knows(listed), listed
+            assert schema.has_definition(listed), listed
         for sub in row.subresources:
             streamed = sub.name in ("exec", "attach", "portforward", "proxy")
-            assert streamed or sub.body is None or schema.knows(sub.body), sub
-    assert schema.knows(("apps", "v1", "DeleteOptions"))
+            assert streamed or sub.body is None or schema.has_definition(sub.body), sub
+    assert schema.has_definition(("apps", "v1", "DeleteOptions"))
 
 
 def pod(**spec: Any) -> dict[str, Any]:
@@ -255,7 +255,7 @@ def test_a_kind_without_definition_is_our_bug() -> None:
     ],
 )
 def test_quantities_become_canonical(text: str, canonical: str) -> None:
-    assert scalar.quantity(text) == canonical
+    assert scalar.canonical_quantity(text) == canonical
 
 
 @given(
@@ -265,10 +265,10 @@ def test_quantities_become_canonical(text: str, canonical: str) -> None:
 )
 def test_canonical_quantities_keep_their_value(number: int, digits: int, suffix: str) -> None:
     text = f"{number / 10**digits:.{digits}f}{suffix}"
-    canonical = scalar.quantity(text)
+    canonical = scalar.canonical_quantity(text)
     nano = 10**-9
     assert abs(parse_quantity(canonical) - parse_quantity(text)) < nano
-    assert scalar.quantity(canonical) == canonical
+    assert scalar.canonical_quantity(canonical) == canonical
 
 
 JSON = st.recursive(

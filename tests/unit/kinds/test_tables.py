@@ -8,9 +8,9 @@ from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
-from wherry.apiserver.rest.table import table
+from wherry.apiserver.rest.table import build_table
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.columns import age, format_duration
+from wherry.kinds.columns import format_age, format_duration
 from wherry.kinds.pod.columns import PodState, pod_state
 from wherry.kinds.scale import SCALE_VIEW
 
@@ -53,7 +53,7 @@ def test_durations(seconds: float, text: str) -> None:
 
 
 def test_unknown_ages() -> None:
-    assert age(None, NOW) == age("", NOW) == age("never", NOW) == "<unknown>"
+    assert format_age(None, NOW) == format_age("", NOW) == format_age("never", NOW) == "<unknown>"
 
 
 def running(name: str = "c", **more: Any) -> dict[str, Any]:
@@ -307,7 +307,7 @@ def test_every_kind_prints_an_object_with_nothing_but_a_name(resource: Any) -> N
 def test_the_document() -> None:
     obj = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {}}
     resource = BUILT_IN[kinds.CONFIG_MAP]
-    full = table(resource, [obj], now=NOW, revision=9, continue_token="next", remaining=3)
+    full = build_table(resource, [obj], now=NOW, revision=9, continue_token="next", remaining=3)
     assert full["metadata"] == {"resourceVersion": "9", "continue": "next", "remainingItemCount": 3}
     assert [c["name"] for c in full["columnDefinitions"]] == ["Name", "Data", "Age"]
     assert full["columnDefinitions"][0]["format"] == "name"
@@ -317,6 +317,6 @@ def test_the_document() -> None:
         "metadata": {"name": "x"},
     }
     assert full["rows"] == [{"cells": ["x", 0, "<unknown>"], "object": partial}]
-    assert table(resource, [obj], now=NOW, include="Object")["rows"][0]["object"] == obj
-    assert "object" not in table(resource, [obj], now=NOW, include="None")["rows"][0]
-    assert table(resource, [obj], now=NOW, with_columns=False)["columnDefinitions"] is None
+    assert build_table(resource, [obj], now=NOW, include="Object")["rows"][0]["object"] == obj
+    assert "object" not in build_table(resource, [obj], now=NOW, include="None")["rows"][0]
+    assert build_table(resource, [obj], now=NOW, with_columns=False)["columnDefinitions"] is None

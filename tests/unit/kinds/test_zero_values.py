@@ -8,11 +8,11 @@ from support.objects.workloads import meta, template, view
 from wherry.api import kinds
 from wherry.api.exchange import PatchType
 from wherry.apiserver.cache.storage import encode
-from wherry.controllers.deployment.revision import REVISION, find_new
+from wherry.controllers.deployment.revision import REVISION, find_new_replica_set
 from wherry.controllers.views import ControllerRevision, Deployment, ReplicaSet
 from wherry.controllers.workload import history
 from wherry.kinds.catalogue import BUILT_IN, get_schema, normalize
-from wherry.kinds.schema.zeros import get_zeros
+from wherry.kinds.schema.zeros import get_zero_table
 from wherry.store.kv import Put
 
 SELECTOR = {"matchLabels": {"app": "web"}}
@@ -48,7 +48,7 @@ def test_zero_values_go_and_come_as_in_go(kind, sent, stored):
 
 def test_the_table_names_only_fields_that_exist_and_lacks_no_kind():
     for name, definition in get_schema().definitions.types.items():
-        zeros, fields = get_zeros().of(name), definition.get("properties", {})
+        zeros, fields = get_zero_table().for_type(name), definition.get("properties", {})
         assert {*zeros.omitted, *zeros.written} <= fields.keys()
         if name.startswith("io.k8s.") and "metadata" in fields:
             assert "metadata" in zeros.written, f"{name}: run scripts/schema --zeros"
@@ -68,7 +68,7 @@ def test_a_write_back_of_what_an_earlier_release_stored_is_no_change(kind):
         holder = old["spec"].get("template", old)
         holder["spec"] = with_zeros(holder["spec"])
         old["spec"].pop("serviceName", None)
-        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(old))])
+        await w.store.txn((), [Put(BUILT_IN[kind].storage_key("default", "a"), encode(old))])
         del new["metadata"]["resourceVersion"]
         new["metadata"]["labels"] = {"seen": "yes"}
         now = orjson.loads(await w.api.update(kind, "a", orjson.dumps(new), "default"))
@@ -100,7 +100,7 @@ def test_an_amount_that_an_earlier_release_did_not_round_is_no_change(kind):
         new = await w.create(kind, "default", name="a", spec=spec)
         assert orjson.dumps(new).count(b'"1m"') == 2
         old = orjson.loads(orjson.dumps(new).replace(b'"1m"', b'"100u"'))
-        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(old))])
+        await w.store.txn((), [Put(BUILT_IN[kind].storage_key("default", "a"), encode(old))])
         for label, sent in (("old", old), ("new", new)):
             del sent["metadata"]["resourceVersion"]
             sent["metadata"]["labels"] = {"form": label}
@@ -127,7 +127,7 @@ def test_an_immutable_status_of_an_earlier_release_can_be_written_back():
         claim = await w.create(kind, "default", name="a", spec=spec)
         result = {"request": "a", "driver": "d.test", "pool": "p", "device": "d"}
         claim["status"] = {"allocation": {"devices": {"results": [result], "config": []}}}
-        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(claim))])
+        await w.store.txn((), [Put(BUILT_IN[kind].storage_key("default", "a"), encode(claim))])
         user = {"resource": "pods", "name": "p", "uid": "u"}
         patch = orjson.dumps({"status": {"reservedFor": [user]}})
         now = orjson.loads(await w.api.patch(kind, "a", patch, "default", subresource="status"))
@@ -146,7 +146,7 @@ def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
     other = replica_set("c", 3, template("nginx:2"))
 
     def found(pod_template, *sets):
-        return find_new(
+        return find_new_replica_set(
             view(Deployment, {"metadata": meta("d"), "spec": {"template": pod_template}}), sets
         )
 
@@ -162,4 +162,4 @@ def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
 def test_a_template_finds_its_revision_in_another_form():
     data = {"spec": {"template": old_template()}}
     revision = view(ControllerRevision, {"metadata": meta("r"), "revision": 1, "data": data})
-    assert history.read(template(), [revision]).current is revision
+    assert history.split_revisions(template(), [revision]).current is revision

@@ -9,19 +9,30 @@ import pytest
 from wherry.api.errors import ConfigError
 from wherry.cli.local import create
 from wherry.local import proxy
-from wherry.local.flags import ClusterFlags, check_change, merge, read_file
-from wherry.local.layout import Publish, Spec
-from wherry.local.record import Record, decode, encode, is_older
+from wherry.local.flags import ClusterFlags, check_edit_allowed, merge_flags, read_flags_file
+from wherry.local.layout import LocalClusterSpec, PublishedPort
+from wherry.local.record import (
+    SettingsRecord,
+    decode_settings_label,
+    encode_settings_label,
+    is_older_release,
+)
 
-PAIR = Spec("dev", 40000, nodes=1, publish=(Publish(8080, 80),))
+PAIR = LocalClusterSpec("dev", 40000, nodes=1, publish=(PublishedPort(8080, 80),))
 
 
-def record(spec: Spec = PAIR, **flags: object) -> Record:
-    return Record(merge(spec, ClusterFlags(**flags)), "10.89.0.0/24", "IMAGE", "0.3.0", "BASE")
+def record(spec: LocalClusterSpec = PAIR, **flags: object) -> SettingsRecord:
+    return SettingsRecord(
+        merge_flags(spec, ClusterFlags(**flags)), "10.89.0.0/24", "IMAGE", "0.3.0", "BASE"
+    )
 
 
-def having(found: Record, word: str) -> list[str]:
-    return [part for part in found.spec.parts if word in found.arguments(part, podman=False)]
+def having(found: SettingsRecord, word: str) -> list[str]:
+    return [
+        part
+        for part in found.spec.container_names
+        if word in found.create_arguments(part, podman=False)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -68,7 +79,7 @@ def test_what_is_refused(flags: dict[str, object], message: str) -> None:
 def test_lists_are_extended_and_an_empty_value_clears_them() -> None:
     spec = record(up_arg=("kubelet-arg=a=1", "kubelet-arg=b=1"), enable=("ingress",)).spec
     changed = record(spec, publish=("8080:81", "9090:90"), up_arg=("kubelet-arg=a=2",)).spec
-    assert changed.publish == (Publish(8080, 81), Publish(9090, 90))
+    assert changed.publish == (PublishedPort(8080, 81), PublishedPort(9090, 90))
     assert [each.text for each in changed.up_args] == ["kubelet-arg=b=1", "kubelet-arg=a=2"]
     assert record(changed, publish=("8080:81",), enable=("ingress",)).spec == changed
     assert record(changed, publish=("",), up_arg=("",), enable=("",)).spec == replace(
@@ -91,43 +102,51 @@ def test_a_change_replaces_few_containers(
 ) -> None:
     old = record(masters=masters)
     new = replace(record(old.spec, **flags), generation=2)
-    assert [part for part in old.spec.parts if old.digest(part) != new.digest(part)] == replaced
+    assert [
+        part
+        for part in old.spec.container_names
+        if old.container_digest(part) != new.container_digest(part)
+    ] == replaced
 
 
 def test_masters_are_fixed_and_nodes_stay() -> None:
     with pytest.raises(ConfigError, match="cannot change"):
-        check_change(PAIR, replace(PAIR, masters=3))
+        check_edit_allowed(PAIR, replace(PAIR, masters=3))
     with pytest.raises(ConfigError, match="cannot be removed"):
-        check_change(PAIR, replace(PAIR, nodes=0))
+        check_edit_allowed(PAIR, replace(PAIR, nodes=0))
 
 
 def test_a_file_has_the_name_and_paths_that_begin_at_its_folder(tmp_path: Path) -> None:
     file = tmp_path / "team.yaml"
     file.write_text("name: team\nmount: [../src:/src:ro@node, ~/a:/a]\npublish: 8080:80\n")
-    assert read_file(create, file) == {
+    assert read_flags_file(create, file) == {
         "name": "team",
         "mount": [f"{tmp_path.parent}/src:/src:ro@node", f"{Path.home()}/a:/a"],
         "publish": ["8080:80"],
     }
     file.write_text("kind: Cluster\n")
     with pytest.raises(click.BadParameter, match=r"no such flag: kind \(line 1\)"):
-        read_file(create, file)
+        read_flags_file(create, file)
 
 
 def test_a_record_is_one_label_without_commas() -> None:
     full = record(mount=("/a,b:/c",), up_arg=("tls-san=x",), registry=5001)
-    assert "," not in encode(full)
-    assert [decode(encode(full)), decode(""), decode("{")] == [full, None, None]
+    assert "," not in encode_settings_label(full)
+    assert [
+        decode_settings_label(encode_settings_label(full)),
+        decode_settings_label(""),
+        decode_settings_label("{"),
+    ] == [full, None, None]
 
 
 def test_releases_have_an_order_and_revisions_have_none() -> None:
-    assert is_older("0.9.0+f", "0.10.0+a")
-    assert not any(is_older("0.3.0+a", other) for other in ("0.3.0+f", "0.3.0", "unknown"))
+    assert is_older_release("0.9.0+f", "0.10.0+a")
+    assert not any(is_older_release("0.3.0+a", other) for other in ("0.3.0+f", "0.3.0", "unknown"))
 
 
 def test_a_proxy_is_handed_on_unless_it_is_on_loopback() -> None:
     shell = {"https_proxy": "http://proxy.test:3128", "NO_PROXY": ".test", "HTTP_PROXY": ""}
-    assert proxy.variables(shell) == ["https_proxy", "NO_PROXY"]
-    assert proxy.digest(shell) != proxy.digest(shell | {"NO_PROXY": "other"})
+    assert proxy.proxy_variable_names(shell) == ["https_proxy", "NO_PROXY"]
+    assert proxy.proxy_digest(shell) != proxy.proxy_digest(shell | {"NO_PROXY": "other"})
     for url in ("http://localhost:3128/", "127.0.0.1:3128", "socks5://a:b@[::1]:1080"):
-        assert proxy.variables(shell | {"https_proxy": url}) == []
+        assert proxy.proxy_variable_names(shell | {"https_proxy": url}) == []

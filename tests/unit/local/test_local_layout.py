@@ -6,27 +6,36 @@ from ipaddress import IPv4Network
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.local.layout import Publish, Spec, addresses, arguments, parse_publish, validate
+from wherry.local.layout import (
+    LocalClusterSpec,
+    PublishedPort,
+    container_addresses,
+    create_arguments,
+    parse_publish,
+    validate_spec,
+)
 
 SUBNET = IPv4Network("172.18.0.0/16")
-ONE = Spec("dev", 40000, publish=(Publish(8080, 80),), registry_port=5001, enable=("ingress",))
+ONE = LocalClusterSpec(
+    "dev", 40000, publish=(PublishedPort(8080, 80),), registry_port=5001, enable=("ingress",)
+)
 FIVE = replace(ONE, masters=3, nodes=2)
 
 
-def of(spec: Spec, part: str) -> list[str]:
-    return arguments(spec, part, SUBNET, "IMAGE", podman=False)
+def of(spec: LocalClusterSpec, part: str) -> list[str]:
+    return create_arguments(spec, part, SUBNET, "IMAGE", podman=False)
 
 
-def published(spec: Spec) -> dict[str, list[str]]:
+def published(spec: LocalClusterSpec) -> dict[str, list[str]]:
     found = {
         part: [word.partition("=")[2] for word in of(spec, part) if word.startswith("--publish")]
-        for part in addresses(spec, SUBNET)
+        for part in container_addresses(spec, SUBNET)
     }
     return {part: ports for part, ports in found.items() if ports}
 
 
 @pytest.mark.parametrize(("spec", "door"), [(ONE, "master-1"), (FIVE, "balancer")])
-def test_ports_are_published_on_loopback_only(spec: Spec, door: str) -> None:
+def test_ports_are_published_on_loopback_only(spec: LocalClusterSpec, door: str) -> None:
     assert published(spec) == {
         door: ["127.0.0.1:40000:6443", "127.0.0.1:8080:80"],
         "registry": ["127.0.0.1:5001:5000"],
@@ -34,7 +43,7 @@ def test_ports_are_published_on_loopback_only(spec: Spec, door: str) -> None:
 
 
 def test_only_machines_are_privileged_and_only_masters_have_add_ons() -> None:
-    parts = addresses(FIVE, SUBNET)
+    parts = container_addresses(FIVE, SUBNET)
     assert [p for p in parts if "--privileged" not in of(FIVE, p)] == ["balancer", "registry"]
     assert [p for p in parts if "--enable=ingress" in of(FIVE, p)] == list(parts)[:3]
 
@@ -46,14 +55,14 @@ def test_the_balancer_knows_the_masters_for_the_api_and_all_machines_for_other_p
 
 def test_the_largest_cluster_has_an_address_for_each_and_a_small_network_is_refused() -> None:
     largest = replace(ONE, masters=7, nodes=20)
-    assert len(set(addresses(largest, IPv4Network("10.89.0.0/24")).values())) == 29
+    assert len(set(container_addresses(largest, IPv4Network("10.89.0.0/24")).values())) == 29
     with pytest.raises(ConfigError, match="too small"):
-        addresses(FIVE, IPv4Network("10.89.0.0/28"))
+        container_addresses(FIVE, IPv4Network("10.89.0.0/28"))
 
 
 @pytest.mark.parametrize("text", ["8080:80", "127.0.0.1:8080:80", "8080:80/tcp"])
 def test_publish(text: str) -> None:
-    assert parse_publish(text) == Publish(8080, 80)
+    assert parse_publish(text) == PublishedPort(8080, 80)
 
 
 @pytest.mark.parametrize("text", ["", "0:80", "80:65536", "0.0.0.0:80:80", "53:53/udp", "80:80\n"])
@@ -71,12 +80,12 @@ def test_what_cannot_be_published(text: str) -> None:
         ),
         (replace(ONE, name="dev-master"), None),
         (replace(ONE, registry_port=8080), "given twice"),
-        (replace(ONE, publish=(Publish(7443, 6443),)), "--api-port"),
+        (replace(ONE, publish=(PublishedPort(7443, 6443),)), "--api-port"),
     ],
 )
-def test_validation(spec: Spec, message: str | None) -> None:
+def test_validation(spec: LocalClusterSpec, message: str | None) -> None:
     if message is None:
-        validate(spec)
+        validate_spec(spec)
         return
     with pytest.raises(ConfigError, match=message):
-        validate(spec)
+        validate_spec(spec)

@@ -21,10 +21,10 @@ from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.machine import lock
 from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.backup.files import names_input
+from wherry.machine.backup.files import is_input_file_key
 from wherry.machine.backup.restore_plan import first_revision
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import read_masters, write_masters
 from wherry.machine.settings.values import Values
@@ -32,12 +32,12 @@ from wherry.store.mvcc.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.files import held
-from wherry.store.tools.inspection import inspect, state_of
+from wherry.store.tools.files import lock_directory
+from wherry.store.tools.inspection import inspect, replay_to_state
 
-HOST = Host("m", "127.0.0.1")
+HOST = ClusterHost("m", "127.0.0.1")
 
 
 def run(*words: object) -> str:
@@ -58,7 +58,7 @@ def tree(directory: Path) -> dict[str, bytes]:
 
 
 def state(directory: Path) -> MvccState:
-    return state_of(inspect(directory / "store"))[1]
+    return replay_to_state(inspect(directory / "store"))[1]
 
 
 def started(directory: Path, flags: Values) -> None:
@@ -67,7 +67,7 @@ def started(directory: Path, flags: Values) -> None:
 
 
 def append(directory: Path, commands: list[bytes]) -> None:
-    disk = Directory(directory / "store")
+    disk = DirectoryDisk(directory / "store")
     log = Wal(disk, cluster="c", member="m", segment_bytes=1 << 20)
     for command in commands:
         log.append(COMMAND + command, log.entries[-1][1] + 1, 2)
@@ -79,8 +79,10 @@ def append(directory: Path, commands: list[bytes]) -> None:
 @pytest.fixture
 def master(tmp_path: Path) -> Path:
     directory = tmp_path / "old"
-    initialise(Cluster(directory, (HOST,), (HOST,)), now_s=1_800_000_000)
-    write_masters(directory, ClusterFile((HOST, Host("m2", "127.0.0.2")), {"ports-from": 7000}))
+    initialise_cluster(ClusterInitOptions(directory, (HOST,), (HOST,)), now_s=1_800_000_000)
+    write_masters(
+        directory, ClusterFile((HOST, ClusterHost("m2", "127.0.0.2")), {"ports-from": 7000})
+    )
     write_member(directory / "store", count=9, snapshot_at=5)
     write(directory / "manifests/app.yaml", "kind: ConfigMap")
     write(directory / "agent/pod-manifests/pod.yaml", "kind: Pod")
@@ -109,7 +111,7 @@ def test_a_master_of_several_is_restored_alone_under_another_name(master, tmp_pa
     for name in (*same, "tokens.csv", "join.token", "admin.kubeconfig"):
         assert after[name] == before[name]
         assert name.endswith(".crt") or stat.S_IMODE((new / name).stat().st_mode) == 0o600
-    assert read_masters(new) == ClusterFile((Host("n", "127.0.0.3"),), {"ports-from": 7000})
+    assert read_masters(new) == ClusterFile((ClusterHost("n", "127.0.0.3"),), {"ports-from": 7000})
     assert yaml.safe_load(after["machine.yaml"]) == {"name": "n", "address": "127.0.0.3"}
     restored = state(new)
     assert restored.all_keys() == [b"/k/%d" % number for number in range(2, 10)]
@@ -143,7 +145,7 @@ def test_a_backup_does_not_hold_the_store_in_memory(master, tmp_path, file):
         tracemalloc.stop()
     assert peak < 6_000_000 < 24_000_000 < file.stat().st_size
     run("restore", file, "--data-dir", tmp_path / "new")
-    assert state(tmp_path / "new").live_count == 128
+    assert state(tmp_path / "new").live_key_count == 128
 
 
 @pytest.mark.parametrize("same_machine", [False, True])
@@ -183,7 +185,7 @@ def test_every_flag_with_a_path_is_saved_or_known_not_to_be():
         option.opts[0]
         for process in ("apiserver", "controllers", "agent", "proxy")
         for option in importlib.import_module(f"wherry.{process}.command").command.params
-        if isinstance(option.type, click.Path) and not names_input(option.opts[0])
+        if isinstance(option.type, click.Path) and not is_input_file_key(option.opts[0])
     }
     others = {"--audit-log-path", "--registry-config-path", "--resolv-conf"}
     others |= {"--manifests-masters", "--leader-elect-masters"}  # `wherry up` writes that file
@@ -291,11 +293,14 @@ def test_a_restore_over_a_damaged_log_keeps_everything(master, file):
         assert data in [after.get(place) for place in places], name
     assert after["agent/storage/pvc-1/table"] == b"a user's data"
     assert "manifests/later.yaml" not in after
-    assert state(master).live_count == 8
+    assert state(master).live_key_count == 8
 
 
 def test_a_directory_in_use_is_refused(master, file):
-    for holding in (lambda: lock.locked(master, "wherry up"), lambda: held(master / "store")):
+    for holding in (
+        lambda: lock.lock_data_directory(master, "wherry up"),
+        lambda: lock_directory(master / "store"),
+    ):
         with holding():
             before = tree(master)
             with pytest.raises(ConfigError, match="is in use by"):
@@ -354,7 +359,7 @@ def test_a_bad_archive_changes_nothing(master, file, tmp_path, change, said):
 
 def test_the_archive_of_another_cluster_is_kept_under_another_name(master, file, tmp_path):
     new = tmp_path / "new"
-    initialise(Cluster(new, (HOST,), (HOST,)), now_s=1_800_000_000)
+    initialise_cluster(ClusterInitOptions(new, (HOST,), (HOST,)), now_s=1_800_000_000)
     write_member(new / "store", count=2, snapshot_at=1)
     lost = file.read_bytes()
     assert "was a backup of another cluster" in run("backup", file, "--data-dir", new)

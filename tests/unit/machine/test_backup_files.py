@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from wherry.machine.backup.contents import LastStart
-from wherry.machine.backup.files import Collection
+from wherry.machine.backup.files import BackupFileCollection
 
 ALWAYS = (
     *("pki/ca.key", "encryption.yaml", "tokens.csv", "join.token", "admin.kubeconfig"),
@@ -16,5 +16,5 @@ def test_keys_and_settings_are_saved_and_logs_are_not(tmp_path: Path) -> None:
     for name in (*ALWAYS, "logs/store.log"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(name)
-    saved = Collection(tmp_path, LastStart({}, str(tmp_path), str(tmp_path))).files
+    saved = BackupFileCollection(tmp_path, LastStart({}, str(tmp_path), str(tmp_path))).files
     assert saved == {name: name.encode() for name in ALWAYS}

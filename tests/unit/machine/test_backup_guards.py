@@ -13,35 +13,35 @@ from wherry.cli.main import wherry
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.contents import LAST_START, LastStart
 from wherry.machine.backup.credentials import OUTDATED
-from wherry.machine.backup.prepare import Request, prepare_restore
+from wherry.machine.backup.prepare import RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
-from wherry.machine.recovery.nightly import archive
+from wherry.machine.recovery.nightly import send_master_archive
 from wherry.machine.step_back.stores import apply_writes
 from wherry.pki.certificates import create_signing_key
 from wherry.store import retired
 from wherry.store.kv import Put
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.record import identity
+from wherry.store.raft.record import read_wal_meta
 from wherry.store.rpc.pin import pin_file, write_pin
-from wherry.store.tools.files import ReadOnly
+from wherry.store.tools.files import ReadOnlyDirectory
 from wherry.store.tools.inspection import inspect
 
-HOSTS = (Host("m", "127.0.0.1"), Host("m2", "127.0.0.2"))
+HOSTS = (ClusterHost("m", "127.0.0.1"), ClusterHost("m2", "127.0.0.2"))
 
 
 def restore(file, directory, **flags):
-    return perform_restore(prepare_restore(file, directory, Request(**flags)))
+    return perform_restore(prepare_restore(file, directory, RestoreRequest(**flags)))
 
 
 @pytest.fixture
 def master(tmp_path: Path) -> Path:
     directory = tmp_path / "old"
-    initialise(Cluster(directory, HOSTS[:1], HOSTS[:1]), now_s=1_800_000_000)
+    initialise_cluster(ClusterInitOptions(directory, HOSTS[:1], HOSTS[:1]), now_s=1_800_000_000)
     write_member(directory / "store", count=9, snapshot_at=5)
     start = LastStart({"name": "m", "address": "127.0.0.1"}, str(directory), "/")
     (directory / LAST_START).write_bytes(msgspec.json.encode(start))
@@ -69,7 +69,7 @@ def test_a_half_restored_master_sends_no_nightly_archive(master: Path) -> None:
 
     (master / "restore.unfinished").touch()
     with pytest.raises(ConfigError, match="'wherry restore' did not finish"):
-        asyncio.run(archive(master, SystemClock(), send))
+        asyncio.run(send_master_archive(master, SystemClock(), send))
 
 
 def test_a_restored_member_knows_its_id_at_once(master: Path, tmp_path: Path) -> None:
@@ -86,7 +86,9 @@ def test_a_key_that_an_earlier_release_has_rotated_returns_only_by_force(
 ) -> None:
     """Such a release kept no list of retired credentials."""
     back_up(master, file := tmp_path / "b.tar")
-    write_pin(pin_file(master / "store.sock"), identity(ReadOnly(master / "store")).cluster)
+    write_pin(
+        pin_file(master / "store.sock"), read_wal_meta(ReadOnlyDirectory(master / "store")).cluster
+    )
     key, new = master / "pki/sa.key", create_signing_key()
     key.write_bytes(new)
     with pytest.raises(ConfigError, match="from before 'wherry rotate service-account'"):
@@ -99,11 +101,11 @@ def test_a_key_that_an_earlier_release_has_rotated_returns_only_by_force(
 def test_a_restore_that_keeps_the_credentials_deletes_the_join_tokens() -> None:
     state = MvccState()
     secrets = [b"/registry/secrets/kube-system/" + name for name in (b"bootstrap-token-a", b"mine")]
-    writes = [*(Put(key, b"{}") for key in secrets), retired.put({"old": "ca"})]
-    state.apply(encode_command(transaction(NOBODY, (), writes, ())))
+    writes = [*(Put(key, b"{}") for key in secrets), retired.build_put_op({"old": "ca"})]
+    state.apply(encode_command(transaction_command(NOBODY, (), writes, ())))
     apply_writes(state, OUTDATED)
-    assert [state.current(key) is not None for key in secrets] == [False, True]
-    assert retired.parse(state.current(retired.KEY).value) == {"old": "ca"}
+    assert [state.current_version(key) is not None for key in secrets] == [False, True]
+    assert retired.parse(state.current_version(retired.KEY).value) == {"old": "ca"}
 
 
 def test_an_empty_machine_has_no_credentials_to_keep(master: Path, tmp_path: Path) -> None:

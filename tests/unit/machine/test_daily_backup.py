@@ -9,30 +9,39 @@ from click.testing import CliRunner
 from wherry.api.errors import ConfigError
 from wherry.cli import install
 from wherry.machine import lock
-from wherry.machine.backup.runtime_settings import put_back
+from wherry.machine.backup.runtime_settings import restore_settings_steps
 from wherry.machine.install import paths, steps
-from wherry.machine.install.facts import Facts, Installed, Software, Wanted
-from wherry.machine.install.plan import plan
+from wherry.machine.install.facts import (
+    DesiredInstallation,
+    Installed,
+    MachineFacts,
+    SoftwareEnvironment,
+)
+from wherry.machine.install.plan import plan_install
 from wherry.machine.install.record import Record, digest
 from wherry.machine.status import report
-from wherry.machine.status.report import DailyBackup, Saved
-from wherry.machine.status.rows import Level
+from wherry.machine.status.report import DailyBackup, SavedFile
+from wherry.machine.status.rows import Severity
 
 NOW, HOUR = 1_800_000_000, 3600
-WANTED = Wanted(settings=None, data_dir=paths.DATA, address="10.0.0.1", master=True, node=None)
-FACTS = Facts(software=Software(directory=paths.LIB / "new", python="/usr/bin/python3"), now=NOW)
+WANTED = DesiredInstallation(
+    settings=None, data_dir=paths.DATA, address="10.0.0.1", master=True, node=None
+)
+FACTS = MachineFacts(
+    software=SoftwareEnvironment(directory=paths.LIB / "new", python="/usr/bin/python3"), now=NOW
+)
 ENABLE = "run systemctl enable --quiet --now wherry-backup.timer"
 FIRST = "run systemctl start wherry-backup.service"
 
 
-def about_timer(directory: str | None, facts: Facts = FACTS) -> list[str]:
-    lines = map(steps.describe, plan(replace(WANTED, daily_backup=directory), facts))
+def about_timer(directory: str | None, facts: MachineFacts = FACTS) -> list[str]:
+    lines = map(steps.describe, plan_install(replace(WANTED, daily_backup=directory), facts))
     return [line for line in lines if "wherry-backup" in line]
 
 
-def with_timer() -> Facts:
-    planned = plan(replace(WANTED, daily_backup="/mnt/nas"), FACTS)
-    files = {s.path: digest(s.text.encode()) for s in planned if isinstance(s, steps.Write)}
+def with_timer() -> MachineFacts:
+    planned = plan_install(replace(WANTED, daily_backup="/mnt/nas"), FACTS)
+    files = {s.path: digest(s.text.encode()) for s in planned if isinstance(s, steps.WriteFile)}
     record: Record = planned[0].record
     for path, content in files.items():
         record = record.with_file(path, content)
@@ -53,8 +62,10 @@ def test_the_flag_makes_a_timer_that_stays_until_it_is_given_empty() -> None:
 
 
 def test_a_directory_reaches_the_unit_as_text() -> None:
-    planned = plan(replace(WANTED, daily_backup='/mnt/$a "100%"'), FACTS)
-    [unit] = [s.text for s in planned if isinstance(s, steps.Write) and s.path == paths.BACKUP_UNIT]
+    planned = plan_install(replace(WANTED, daily_backup='/mnt/$a "100%"'), FACTS)
+    [unit] = [
+        s.text for s in planned if isinstance(s, steps.WriteFile) and s.path == paths.BACKUP_UNIT
+    ]
     assert '"/var/lib/wherry" "/mnt/$$a \\"100%%\\""\nSyslog' in unit
 
 
@@ -62,7 +73,7 @@ def test_a_node_a_machine_without_systemd_and_a_missing_directory_are_refused(
     tmp_path: Path,
 ) -> None:
     with pytest.raises(ConfigError, match="a flag of the masters"):
-        plan(replace(WANTED, master=False, daily_backup="/mnt"), FACTS)
+        plan_install(replace(WANTED, master=False, daily_backup="/mnt"), FACTS)
     with pytest.raises(ConfigError, match="needs systemd"):
         about_timer("/mnt", replace(FACTS, installed=Installed(systemd=False)))
     done = CliRunner().invoke(install.command, ["--dry-run", f"--daily-backup={tmp_path}/no"])
@@ -72,19 +83,26 @@ def test_a_node_a_machine_without_systemd_and_a_missing_directory_are_refused(
 @pytest.mark.parametrize(
     ("daily", "saved_h", "level", "text"),
     [
-        (DailyBackup(since_s=0), 25, Level.OK, "is active"),
-        (DailyBackup(since_s=0), 27, Level.WARNING, "nothing was saved for 27 hours"),
-        (DailyBackup(since_s=NOW - HOUR), None, Level.OK, "is active"),
-        (DailyBackup(since_s=NOW - 27 * HOUR), None, Level.WARNING, "nothing was saved"),
-        (DailyBackup(since_s=0), -5, Level.WARNING, "nothing was saved"),
-        (DailyBackup(since_s=0, failure="disk full"), 1, Level.WARNING, "has failed (disk full)"),
-        (DailyBackup(since_s=0, scheduled=False), 1, Level.WARNING, "is stopped"),
+        (DailyBackup(since_s=0), 25, Severity.OK, "is active"),
+        (DailyBackup(since_s=0), 27, Severity.WARNING, "nothing was saved for 27 hours"),
+        (DailyBackup(since_s=NOW - HOUR), None, Severity.OK, "is active"),
+        (DailyBackup(since_s=NOW - 27 * HOUR), None, Severity.WARNING, "nothing was saved"),
+        (DailyBackup(since_s=0), -5, Severity.WARNING, "nothing was saved"),
+        (
+            DailyBackup(since_s=0, failure="disk full"),
+            1,
+            Severity.WARNING,
+            "has failed (disk full)",
+        ),
+        (DailyBackup(since_s=0, scheduled=False), 1, Severity.WARNING, "is stopped"),
     ],
 )
-def test_status(daily: DailyBackup, saved_h: int | None, level: Level, text: str) -> None:
-    saved = None if saved_h is None else Saved("/mnt/b.tar", NOW - saved_h * HOUR)
-    facts = report.Facts(directory="/d", now_s=NOW, free_bytes=0, backup=saved, daily_backup=daily)
-    [row] = [row for row in report.judge(facts) if row.topic == "daily backup"]
+def test_status(daily: DailyBackup, saved_h: int | None, level: Severity, text: str) -> None:
+    saved = None if saved_h is None else SavedFile("/mnt/b.tar", NOW - saved_h * HOUR)
+    facts = report.StatusFacts(
+        directory="/d", now_s=NOW, free_bytes=0, backup=saved, daily_backup=daily
+    )
+    [row] = [row for row in report.status_rows(facts) if row.topic == "daily backup"]
     assert (row.level, text in row.text) == (level, True)
 
 
@@ -93,9 +111,9 @@ def test_containerd_gets_its_saved_settings_only_until_the_first_start(tmp_path:
     for place in (own, paths.CONTAINERD_CONFIG):
         (saved := tmp_path / f"files{place}").parent.mkdir(parents=True, exist_ok=True)
         saved.write_text("version = 2")
-    with lock.locked(tmp_path, "wherry restore"):
+    with lock.lock_data_directory(tmp_path, "wherry restore"):
         pass
-    assert [step.command[-1] for step in put_back(tmp_path)] == [str(own)]
-    with lock.locked(tmp_path, "wherry up"):
+    assert [step.command[-1] for step in restore_settings_steps(tmp_path)] == [str(own)]
+    with lock.lock_data_directory(tmp_path, "wherry up"):
         pass
-    assert put_back(tmp_path) == []
+    assert restore_settings_steps(tmp_path) == []

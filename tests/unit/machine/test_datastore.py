@@ -5,18 +5,18 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.machine.plan import plan
-from wherry.machine.settings.flags import build, parse
+from wherry.machine.plan import plan_processes
+from wherry.machine.settings.flags import build_settings, parse_up_arguments
 from wherry.machine.settings.machine import machine_of
-from wherry.machine.status.etcd import Etcd, EtcdMember, judge_etcd
-from wherry.machine.status.rows import Level
+from wherry.machine.status.etcd import EtcdMemberStatus, EtcdStatus, etcd_rows
+from wherry.machine.status.rows import Severity
 
 FILES = "--datastore-cafile=/ca --datastore-certfile=/c --datastore-keyfile=/k"
 
 
 def planned(flags: str):
-    machine = machine_of(build(parse(flags.split())), Path("/d"), "10.0.0.1")
-    return {each.name: each.arguments for each in plan(machine)}
+    machine = machine_of(build_settings(parse_up_arguments(flags.split())), Path("/d"), "10.0.0.1")
+    return {each.name: each.arguments for each in plan_processes(machine)}
 
 
 def test_a_master_on_etcd_runs_no_store():
@@ -44,20 +44,24 @@ def test_what_names_no_usable_etcd_is_refused(flags, said):
     assert "secret" not in str(refused.value)
 
 
-UP, DOWN = EtcdMember("a:1", "e1", members=2), EtcdMember("b:1", failure="refused")
+UP, DOWN = EtcdMemberStatus("a:1", "e1", members=2), EtcdMemberStatus("b:1", failure="refused")
 
 
 @pytest.mark.parametrize(
     ("etcd", "level", "said"),
     [
-        (Etcd([UP, UP]), Level.OK, "e1, e1"),
-        (Etcd([UP]), Level.WARNING, "add the others"),
-        (Etcd([UP, DOWN]), Level.WARNING, "b:1 does not answer"),
-        (Etcd([EtcdMember("a:1"), DOWN]), Level.CRITICAL, "no quorum"),
-        (Etcd([EtcdMember("a:1", members=1, alarms=["NOSPACE"])]), Level.CRITICAL, "NOSPACE"),
-        (Etcd([UP, UP], ["a:1"]), Level.WARNING, "a node's certificate"),
+        (EtcdStatus([UP, UP]), Severity.OK, "e1, e1"),
+        (EtcdStatus([UP]), Severity.WARNING, "add the others"),
+        (EtcdStatus([UP, DOWN]), Severity.WARNING, "b:1 does not answer"),
+        (EtcdStatus([EtcdMemberStatus("a:1"), DOWN]), Severity.CRITICAL, "no quorum"),
+        (
+            EtcdStatus([EtcdMemberStatus("a:1", members=1, alarms=["NOSPACE"])]),
+            Severity.CRITICAL,
+            "NOSPACE",
+        ),
+        (EtcdStatus([UP, UP], ["a:1"]), Severity.WARNING, "a node's certificate"),
     ],
 )
 def test_the_worst_row(etcd, level, said):
-    worst = max(judge_etcd(etcd), key=lambda row: row.level)
+    worst = max(etcd_rows(etcd), key=lambda row: row.level)
     assert (worst.level, said in worst.text) == (level, True)

@@ -6,20 +6,24 @@ from pathlib import Path
 import pytest
 
 from wherry.machine import addons
-from wherry.machine.init import Cluster, initialise
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.install import texts
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.settings.flags import build
+from wherry.machine.settings.flags import build_settings
 from wherry.machine.settings.machine import machine_of
-from wherry.machine.shared.handover import SHARED, collect, parse_handover
+from wherry.machine.shared.handover import SHARED, collect_handover_files, parse_handover
 
 OLD, NEW = "docker.io/library/haproxy:2.6", "docker.io/library/haproxy:3.0"
-WITH_IMAGE = [name for name, folder in addons.installed().items() if (folder / "image").exists()]
+WITH_IMAGE = [
+    name for name, folder in addons.installed_addons().items() if (folder / "image").exists()
+]
 
 
 def start(directory, addon="ingress", **flags):
-    machine = machine_of(build({"name": "m", "enable": [addon], **flags}), directory, "127.0.0.1")
-    addons.write_manifests(machine.manifests, machine.addons)
+    machine = machine_of(
+        build_settings({"name": "m", "enable": [addon], **flags}), directory, "127.0.0.1"
+    )
+    addons.write_manifests(machine.manifests_directory, machine.addons)
     return machine
 
 
@@ -31,35 +35,37 @@ def test_a_flag_replaces_the_image_of_each_addon(tmp_path, addon):
 
 
 def test_a_url_in_the_place_of_an_image_is_named(tmp_path):
-    (note,) = addons.notes(start(tmp_path, **{"ingress-image": "https://example.org/own:1"}))
+    (note,) = addons.image_warnings(
+        start(tmp_path, **{"ingress-image": "https://example.org/own:1"})
+    )
     assert "--ingress-image 'https://example.org/own:1' is not the name of an image" in note
 
 
-@pytest.mark.parametrize("addon", addons.installed())
+@pytest.mark.parametrize("addon", addons.installed_addons())
 def test_default_images_are_valid(tmp_path, addon):
-    assert addons.notes(start(tmp_path, addon)) == []
+    assert addons.image_warnings(start(tmp_path, addon)) == []
 
 
 def test_a_new_cluster_gets_the_new_haproxy(tmp_path):
     machine = start(tmp_path)
-    assert (machine.addons[0].image, addons.notes(machine)) == (NEW, [])
+    assert (machine.addons[0].image, addons.image_warnings(machine)) == (NEW, [])
 
 
 def test_an_existing_cluster_keeps_its_haproxy_until_it_follows_the_note(tmp_path):
     start(tmp_path, **{"ingress-image": OLD})  # what an earlier release has written
     machine = start(tmp_path)
     assert machine.addons[0].image == OLD
-    (note,) = addons.notes(machine)
+    (note,) = addons.image_warnings(machine)
     flag, value = note.rpartition(" --")[2].split("=")
     start(tmp_path, **{flag: value})
     machine = start(tmp_path)
-    assert (machine.addons[0].image, addons.notes(machine)) == (NEW, [])
+    assert (machine.addons[0].image, addons.image_warnings(machine)) == (NEW, [])
 
 
 def test_a_master_that_joins_gets_the_kept_image(tmp_path):
     masters = start(tmp_path, **{"ingress-image": OLD}).masters
-    initialise(Cluster(tmp_path, masters, ()), now_s=1.8e9)
-    handover = parse_handover(collect(tmp_path, ClusterFile(masters))[SHARED])
+    initialise_cluster(ClusterInitOptions(tmp_path, masters, ()), now_s=1.8e9)
+    handover = parse_handover(collect_handover_files(tmp_path, ClusterFile(masters))[SHARED])
     assert handover.flags["ingress-image"] == OLD
 
 

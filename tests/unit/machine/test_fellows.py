@@ -4,22 +4,22 @@ from pathlib import Path
 
 import pytest
 
-from wherry.machine.layout import Host
-from wherry.machine.masters.fellows import judge
+from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.fellows import peer_problem
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
-from wherry.store.rpc.probe import Found, NotFound
-from wherry.store.tools.old_cluster import majority_in
+from wherry.store.rpc.probe import ProbedStore, ProbeFailure
+from wherry.store.tools.old_cluster import describe_running_quorum
 
 VOTERS = tuple(MemberInfo(n, f"m{n}", f"10.0.0.{n}:2380") for n in (1, 2, 3))
 LEARNER = MemberInfo(0xAB, "m1", "10.0.0.1:2380", learner=True)
-SILENT, FOREIGN, REFUSED = NotFound.SILENT, NotFound.OTHER_AUTHORITY, NotFound.REFUSED
+SILENT, FOREIGN, REFUSED = ProbeFailure.SILENT, ProbeFailure.OTHER_AUTHORITY, ProbeFailure.REFUSED
 
 
 def store(
     name: str, cluster: str = "a", *, ready: bool = False, members: tuple[MemberInfo, ...] = VOTERS
-) -> Found:
-    return Found(messages.Member(0, name, cluster, "", [], 1, 1, 1, 1, 0, 1, ready), members)
+) -> ProbedStore:
+    return ProbedStore(messages.Member(0, name, cluster, "", [], 1, 1, 1, 1, 0, 1, ready), members)
 
 
 @pytest.mark.parametrize(
@@ -36,9 +36,11 @@ def store(
     ],
 )
 def test_problems_of_another_master(
-    answer: Found | NotFound, member: MemberInfo | None, said: str
+    answer: ProbedStore | ProbeFailure, member: MemberInfo | None, said: str
 ) -> None:
-    why = judge(Host("m1", "10.0.0.1"), answer, "a", member, Path("/my dir/store.sock"))
+    why = peer_problem(
+        ClusterHost("m1", "10.0.0.1"), answer, "a", member, Path("/my dir/store.sock")
+    )
     assert said in why
     assert bool(why) == bool(said)
 
@@ -63,7 +65,9 @@ def test_problems_of_another_master(
         pytest.param([REFUSED, SILENT, SILENT], "", id="one does not say"),
     ],
 )
-def test_a_running_majority(answers: list[Found | NotFound], said: str) -> None:
-    why = majority_in({f"10.0.0.{n}:2381": one for n, one in enumerate(answers, 1)}, 3, "new")
+def test_a_running_majority(answers: list[ProbedStore | ProbeFailure], said: str) -> None:
+    why = describe_running_quorum(
+        {f"10.0.0.{n}:2381": one for n, one in enumerate(answers, 1)}, 3, "new"
+    )
     assert said in why
     assert bool(why) == bool(said)

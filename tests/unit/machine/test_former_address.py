@@ -4,18 +4,22 @@ from pathlib import Path
 
 import pytest
 
-from wherry.apiserver.serving.names import is_former
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
-from wherry.pki.certificates import hosts
+from wherry.apiserver.serving.names import is_from_earlier_address
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
+from wherry.pki.certificates import certificate_hosts
 
 NOW_S = 1.8e9
-OLD, NEW, OTHER = Host("m", "10.0.0.1"), Host("m", "10.0.0.2"), Host("m2", "10.0.0.9")
+OLD, NEW, OTHER = (
+    ClusterHost("m", "10.0.0.1"),
+    ClusterHost("m", "10.0.0.2"),
+    ClusterHost("m2", "10.0.0.9"),
+)
 
 
-def served(directory: Path, *masters: Host, sans: tuple[str, ...] = ()) -> set[str]:
-    initialise(Cluster(directory, masters, (), sans=sans), now_s=NOW_S)
-    return set(hosts((directory / "pki/apiserver.crt").read_bytes()))
+def served(directory: Path, *masters: ClusterHost, sans: tuple[str, ...] = ()) -> set[str]:
+    initialise_cluster(ClusterInitOptions(directory, masters, (), sans=sans), now_s=NOW_S)
+    return set(certificate_hosts((directory / "pki/apiserver.crt").read_bytes()))
 
 
 def test_a_lone_master_gives_up_its_former_address_and_keeps_other_names(tmp_path: Path) -> None:
@@ -49,4 +53,4 @@ def test_one_of_several_masters_keeps_it(tmp_path: Path) -> None:
 def test_only_its_own_former_entry_is_removed(
     key: str, listed: str, ours: str, former: bool
 ) -> None:
-    assert is_former(key, listed.split(), NEW.address, ours.split()) is former
+    assert is_from_earlier_address(key, listed.split(), NEW.address, ours.split()) is former

@@ -8,7 +8,11 @@ import pytest
 
 from support.agent import oci_image
 from wherry.api.errors import ConfigError
-from wherry.machine.image_archive import append, importable, refuse_platform
+from wherry.machine.image_archive import (
+    append_to_archive,
+    importable_archive,
+    platform_mismatch_error,
+)
 from wherry.machine.image_index import read_images
 
 
@@ -16,7 +20,7 @@ def test_the_index_of_a_copy_lists_only_the_saved_platform(tmp_path: Path) -> No
     file = tmp_path / "pulled.tar"
     oci_image.write_image(file, "app:1", [b"layer"], {}, unsaved=["386", "arm64"])
     before = file.read_bytes()
-    with importable(file, file) as copy, tarfile.open(copy) as tar:
+    with importable_archive(file, file) as copy, tarfile.open(copy) as tar:
         [entry] = json.load(tar.extractfile("index.json"))["manifests"]
         index = json.load(tar.extractfile("blobs/" + entry["digest"].replace(":", "/")))
         assert [each["platform"]["architecture"] for each in index["manifests"]] == ["amd64"]
@@ -27,7 +31,7 @@ def test_the_index_of_a_copy_lists_only_the_saved_platform(tmp_path: Path) -> No
 def test_a_whole_archive_is_sent_as_it_is(tmp_path: Path) -> None:
     file = tmp_path / "built.tar"
     oci_image.write_image(file, "app:1", [b"layer"], {}, "arm64")
-    with importable(file, file) as sent:
+    with importable_archive(file, file) as sent:
         assert sent == file
 
 
@@ -41,16 +45,16 @@ def test_archive_that_lacks_a_layer_is_refused(tmp_path: Path) -> None:
         read_images(cut, cut)
 
     manifest = [{"RepoTags": ["old:1"], "Config": "config.json", "Layers": ["layer.tar"]}]
-    append(old := tmp_path / "old.tar", {"manifest.json": json.dumps(manifest).encode()})
+    append_to_archive(old := tmp_path / "old.tar", {"manifest.json": json.dumps(manifest).encode()})
     with pytest.raises(ConfigError, match="lacks layers of old:1"):
         read_images(old, old)
-    append(old, {"layer.tar": b""})
+    append_to_archive(old, {"layer.tar": b""})
     assert [image.name for image in read_images(old, old)] == ["old:1"]
 
 
 def test_archive_with_only_an_oci_name_is_refused_with_the_format_that_works(tmp_path) -> None:
     index = {"manifests": [{"annotations": {"org.opencontainers.image.ref.name": "app:1"}}]}
-    append(file := tmp_path / "oci.tar", {"index.json": json.dumps(index).encode()})
+    append_to_archive(file := tmp_path / "oci.tar", {"index.json": json.dumps(index).encode()})
     with pytest.raises(ConfigError, match="format docker-archive"):
         read_images(file, file)
 
@@ -66,4 +70,6 @@ def test_archive_with_only_an_oci_name_is_refused_with_the_format_that_works(tmp
 def test_image_for_another_cpu_is_refused_before_the_upload(tmp_path, cpu, runtime, is_refused):
     oci_image.write_image(file := tmp_path / "app.tar", "app:1", [b"layer"], {}, cpu)
     node = {"architecture": "amd64", "containerRuntimeVersion": runtime}
-    assert ("is for linux/arm64" in refuse_platform(node, read_images(file, file))) == is_refused
+    assert (
+        "is for linux/arm64" in platform_mismatch_error(node, read_images(file, file))
+    ) == is_refused

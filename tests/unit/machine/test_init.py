@@ -13,22 +13,22 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
-from wherry.machine.certificates.watch import keep_issued
-from wherry.machine.init import Cluster, initialise, parse_host, parse_sans
-from wherry.machine.layout import Host
-from wherry.pki.certificates import LEAF_DAYS, RENEW_DAYS, hosts, identity
+from wherry.machine.certificates.watch import keep_certificates_issued
+from wherry.machine.init import ClusterInitOptions, initialise_cluster, parse_host, parse_sans
+from wherry.machine.layout import ClusterHost
+from wherry.pki.certificates import LEAF_DAYS, RENEW_DAYS, certificate_hosts, identity
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles, client_context, server_context
 
 NOW_S = 1_790_000_000.0
 DAY_S = 86_400.0
-ONE = Host("master-1", "10.0.0.1")
-TWO = Host("master-2", "10.0.0.2")
-NODE = Host("node-1", "10.0.0.11")
+ONE = ClusterHost("master-1", "10.0.0.1")
+TWO = ClusterHost("master-2", "10.0.0.2")
+NODE = ClusterHost("node-1", "10.0.0.11")
 
 
-def cluster(directory: Path, *masters: Host) -> Cluster:
-    return Cluster(directory, masters, (NODE,))
+def cluster(directory: Path, *masters: ClusterHost) -> ClusterInitOptions:
+    return ClusterInitOptions(directory, masters, (NODE,))
 
 
 @pytest.mark.parametrize(
@@ -42,16 +42,16 @@ def cluster(directory: Path, *masters: Host) -> Cluster:
     ],
 )
 def test_identities(tmp_path: Path, name: str, user: str, groups: tuple[str, ...]) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert identity((tmp_path / "pki" / f"{name}.crt").read_bytes()) == (user, groups)
 
 
 def test_hollow_nodes_have_a_certificate_to_serve_and_to_ask_with(tmp_path: Path) -> None:
     """The administrator's, by which they once asked, may not serve: kubectl logs failed on it."""
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     path = tmp_path / "pki" / "hollow.crt"
     assert not path.exists()
-    initialise(replace(cluster(tmp_path, ONE), hollow=True), now_s=NOW_S)
+    initialise_cluster(replace(cluster(tmp_path, ONE), hollow=True), now_s=NOW_S)
     assert identity(path.read_bytes()) == ("system:hollow-nodes", ("system:nodes",))
     loaded = x509.load_pem_x509_certificate(path.read_bytes())
     uses = loaded.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
@@ -59,7 +59,7 @@ def test_hollow_nodes_have_a_certificate_to_serve_and_to_ask_with(tmp_path: Path
 
 
 def test_keys_are_private_and_belong_to_their_certificates(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     pki = tmp_path / "pki"
     for key in [*pki.glob("*.key"), tmp_path / "tokens.csv", tmp_path / "admin.kubeconfig"]:
         assert key.stat().st_mode & 0o077 == 0, key
@@ -70,15 +70,15 @@ def test_keys_are_private_and_belong_to_their_certificates(tmp_path: Path) -> No
 
 
 def test_a_second_run_changes_nothing(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     before = {p: p.read_bytes() for p in tmp_path.rglob("*") if p.is_file()}
-    assert initialise(cluster(tmp_path, ONE), now_s=NOW_S) == []
+    assert initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S) == []
     assert {p: p.read_bytes() for p in tmp_path.rglob("*") if p.is_file()} == before
 
 
 def test_a_new_master_is_named_by_the_apiserver_certificate(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
-    written = initialise(cluster(tmp_path, ONE, TWO), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
+    written = initialise_cluster(cluster(tmp_path, ONE, TWO), now_s=NOW_S)
     assert {"pki/apiserver.crt", "pki/store-master-2.crt"} <= set(written)
     assert "pki/ca.crt" not in written
     assert "pki/admin.crt" not in written
@@ -89,32 +89,32 @@ def test_a_new_master_is_named_by_the_apiserver_certificate(tmp_path: Path) -> N
 
 
 def test_certificates_are_renewed_before_they_expire(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
-    assert initialise(cluster(tmp_path, ONE), now_s=NOW_S + 300 * 86400) == []
-    assert "pki/admin.crt" in initialise(cluster(tmp_path, ONE), now_s=NOW_S + 340 * 86400)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
+    assert initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S + 300 * 86400) == []
+    assert "pki/admin.crt" in initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S + 340 * 86400)
 
 
 def test_an_interrupted_run_is_completed(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     (tmp_path / "pki/admin.crt").unlink()
-    assert "pki/admin.crt" in initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    assert "pki/admin.crt" in initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
 
 
 @pytest.mark.parametrize("content", [b"", b"-----BEGIN CERTIFICATE-----\nMII"])
 def test_damaged_certificates_are_issued_anew_but_the_authority_is_not(
     tmp_path: Path, content: bytes
 ) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     for name in ("apiserver", "admin"):
         (tmp_path / f"pki/{name}.crt").write_bytes(content)
-    written = initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    written = initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert {"pki/apiserver.crt", "pki/admin.crt", "admin.kubeconfig"} < set(written)
     (tmp_path / "pki/ca.crt").write_bytes(content)
     with pytest.raises(ConfigError, match=r"ca\.crt and ca\.key are damaged or do not belong"):
-        initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+        initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     (tmp_path / "pki/ca.key").unlink()
     with pytest.raises(ConfigError, match=r"ca\.key is missing.*; if 'wherry join' did not"):
-        initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+        initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
 
 
 def test_a_lone_master_issues_anew_while_it_runs(tmp_path: Path) -> None:
@@ -123,13 +123,13 @@ def test_a_lone_master_issues_anew_while_it_runs(tmp_path: Path) -> None:
 
     async def main() -> None:
         clock = VirtualClock()
-        initialise(made, now_s=clock.now())
+        initialise_cluster(made, now_s=clock.now())
         first = {path: path.read_bytes() for path in [*pki.iterdir(), kubeconfig]}
 
         def changed() -> set[str]:
             return {path.name for path, was in first.items() if path.read_bytes() != was}
 
-        keeping = asyncio.ensure_future(keep_issued(made, clock))
+        keeping = asyncio.ensure_future(keep_certificates_issued(made, clock))
         clock.skew_s = (LEAF_DAYS - RENEW_DAYS - 3) * DAY_S
         await asyncio.sleep(2 * DAY_S)
         assert changed() == set()
@@ -152,7 +152,7 @@ def test_a_lone_master_issues_anew_while_it_runs(tmp_path: Path) -> None:
 
 
 def test_kubeconfig(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     config = yaml.safe_load((tmp_path / "admin.kubeconfig").read_text())
     assert config["clusters"][0]["cluster"]["server"] == "https://10.0.0.1:6443"
     user = config["users"][0]["user"]
@@ -166,9 +166,9 @@ def server_of(directory: Path) -> str:
 
 
 def test_the_kubeconfig_follows_address_and_port(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, Host("m", "127.0.0.1")), now_s=NOW_S)
-    moved = replace(cluster(tmp_path, Host("m", "192.0.2.2")), port=27100)
-    assert initialise(moved, now_s=NOW_S) == [
+    initialise_cluster(cluster(tmp_path, ClusterHost("m", "127.0.0.1")), now_s=NOW_S)
+    moved = replace(cluster(tmp_path, ClusterHost("m", "192.0.2.2")), port=27100)
+    assert initialise_cluster(moved, now_s=NOW_S) == [
         "pki/apiserver.key",
         "pki/apiserver.crt",
         "pki/store-m.key",
@@ -176,36 +176,36 @@ def test_the_kubeconfig_follows_address_and_port(tmp_path: Path) -> None:
         "admin.kubeconfig",
     ]
     assert server_of(tmp_path) == "https://192.0.2.2:27100"
-    assert initialise(moved, now_s=NOW_S) == []
+    assert initialise_cluster(moved, now_s=NOW_S) == []
 
 
 def test_what_a_user_wrote_into_the_kubeconfig_stays(tmp_path: Path) -> None:
     path = tmp_path / "admin.kubeconfig"
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     path.write_text(
         path.read_text().replace("https://10.0.0.1:6443", "https://198.51.100.7:443", 1)
     )
-    initialise(cluster(tmp_path, TWO), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, TWO), now_s=NOW_S)
     assert server_of(tmp_path) == "https://198.51.100.7:443"
     path.write_text("{")
     with pytest.raises(ConfigError, match="remove it, and the next run writes a new one"):
-        initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+        initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert path.read_text() == "{"
 
 
 def test_further_names_are_in_the_certificate_and_stay_there(tmp_path: Path) -> None:
     def names() -> set[str]:
-        return set(hosts((tmp_path / "pki/apiserver.crt").read_bytes()))
+        return set(certificate_hosts((tmp_path / "pki/apiserver.crt").read_bytes()))
 
     given = parse_sans(["K8S.example.org,203.0.113.5", "*.example.net"])
     more = {"k8s.example.org", "203.0.113.5", "*.example.net"}
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert not more & names()
-    initialise(replace(cluster(tmp_path, ONE), sans=given), now_s=NOW_S)
+    initialise_cluster(replace(cluster(tmp_path, ONE), sans=given), now_s=NOW_S)
     assert more < names()
-    assert initialise(cluster(tmp_path, ONE), now_s=NOW_S) == []
+    assert initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S) == []
     (tmp_path / "pki/apiserver.crt").unlink()
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert not more & names()
 
 
@@ -216,7 +216,7 @@ def test_names_that_no_certificate_can_have(text: str) -> None:
 
 
 def test_the_join_token_is_known_to_the_api_servers(tmp_path: Path) -> None:
-    initialise(cluster(tmp_path, ONE), now_s=NOW_S)
+    initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     ident, secret, fingerprint = (tmp_path / "join.token").read_text().strip().split(".")
     assert f"{ident}.{secret}," in (tmp_path / "tokens.csv").read_text()
     assert len(fingerprint) == 64
@@ -232,4 +232,4 @@ def test_a_directory_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     blocker = tmp_path / "file"
     blocker.write_text("")
     with pytest.raises(ConfigError, match=str(blocker)):
-        initialise(cluster(blocker / "x", ONE), now_s=NOW_S)
+        initialise_cluster(cluster(blocker / "x", ONE), now_s=NOW_S)

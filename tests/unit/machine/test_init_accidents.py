@@ -9,21 +9,21 @@ from click.testing import CliRunner
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.cli.init import command
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.join.join_token import parse_token, pinned
-from wherry.machine.layout import Host
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.join.join_token import find_pinned_ca, parse_token
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
-from wherry.pki.request import belongs
-from wherry.pki.trust import Authorities, read
+from wherry.pki.request import matches_private_key
+from wherry.pki.trust import ClientCaBundle, parse_certificates
 
 NOW_S = 1_790_000_000.0
 DAY_S = 86_400.0
-ONE = Host("m1", "10.0.0.1")
+ONE = ClusterHost("m1", "10.0.0.1")
 
 
 def start(directory: Path, now_s: float = NOW_S) -> list[str]:
-    return initialise(Cluster(directory, (ONE,), (ONE,)), now_s=now_s)
+    return initialise_cluster(ClusterInitOptions(directory, (ONE,), (ONE,)), now_s=now_s)
 
 
 def files(directory: Path) -> Mapping[Path, bytes]:
@@ -31,17 +31,17 @@ def files(directory: Path) -> Mapping[Path, bytes]:
 
 
 def all_work(directory: Path, now_s: float = NOW_S) -> bool:
-    authorities = Authorities((directory / "pki/ca.crt").read_bytes())
+    authorities = ClientCaBundle((directory / "pki/ca.crt").read_bytes())
     return all(
-        authorities.until(read(path.read_bytes()), now_s)
-        and belongs(path.read_bytes(), path.with_suffix(".key").read_bytes())
+        authorities.trusted_until(parse_certificates(path.read_bytes()), now_s)
+        and matches_private_key(path.read_bytes(), path.with_suffix(".key").read_bytes())
         for path in directory.glob("pki/*.crt")
     )
 
 
 def join_token_works(directory: Path) -> bool:
     token = parse_token((directory / "join.token").read_text().strip())
-    pinned((directory / "pki/ca.crt").read_bytes(), token.ca_hash)
+    find_pinned_ca((directory / "pki/ca.crt").read_bytes(), token.ca_hash)
     text = (directory / "tokens.csv").read_text()
     groups = {user.name: user.groups for user in read_token_file(text).values()}
     return token.bearer in text and "system:bootstrappers" in groups[token.user]

@@ -29,22 +29,27 @@ from wherry.machine.install import (
     texts,
 )
 from wherry.machine.install import steps as do
-from wherry.machine.install.checks import check
+from wherry.machine.install.checks import run_preflight_checks
 from wherry.machine.install.commands import run
-from wherry.machine.install.facts import Facts, Installed, Software, Wanted
-from wherry.machine.install.plan import plan
-from wherry.machine.install.record import Node, Record, digest, format_record, parse_record
+from wherry.machine.install.facts import (
+    DesiredInstallation,
+    Installed,
+    MachineFacts,
+    SoftwareEnvironment,
+)
+from wherry.machine.install.plan import plan_install
+from wherry.machine.install.record import InstalledNode, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import wanted as wanted_from
-from wherry.machine.settings.flags import parse
-from wherry.machine.settings.installed import adopted, complete
-from wherry.machine.settings.values import format_settings, merge
+from wherry.machine.install.wanted import desired_installation as wanted_from
+from wherry.machine.settings.flags import parse_up_arguments
+from wherry.machine.settings.installed import settings_from_manual_start, with_install_defaults
+from wherry.machine.settings.values import format_settings, merge_given_flags
 from wherry.process.config import parse_flags
 from wherry.store.tools import recovery, rejoin
 
 GIB = 1 << 30
-NODE = Node(endpoint=paths.OWN_ENDPOINT)
-WANTED = Wanted(
+NODE = InstalledNode(endpoint=paths.OWN_ENDPOINT)
+WANTED = DesiredInstallation(
     settings="runtime: cri\n",
     data_dir=paths.DATA,
     address="192.168.1.10",
@@ -54,8 +59,8 @@ WANTED = Wanted(
     ranges=("10.244.0.0/16", "10.96.0.0/12"),
     listeners=(("secure", "192.168.1.10", 6443), ("etcd", "192.168.1.10", 2379)),
 )
-FACTS = Facts(
-    software=Software(directory=paths.LIB / "new", python="/usr/bin/python3"),
+FACTS = MachineFacts(
+    software=SoftwareEnvironment(directory=paths.LIB / "new", python="/usr/bin/python3"),
     programs={name: f"/usr/bin/{name}" for name in packages.PROGRAMS},
     now=1.8e9,
     addresses=(("eth0", IPv4Interface("192.168.1.10/24")),),
@@ -85,11 +90,11 @@ WantedBy=multi-user.target
 """
 
 
-def having(**installed) -> Facts:
+def having(**installed) -> MachineFacts:
     return replace(FACTS, installed=Installed(**installed))
 
 
-def with_unit(text: str, **more) -> Facts:
+def with_unit(text: str, **more) -> MachineFacts:
     return having(unit=text, files={paths.UNIT: digest(text.encode())}, **more)
 
 
@@ -101,7 +106,7 @@ def after(steps) -> Installed:
     """The machine after an installation, as far as its files go."""
     record, files = steps[0].record, {}
     for step in steps:
-        if isinstance(step, do.Write):
+        if isinstance(step, do.WriteFile):
             files[step.path] = digest(step.text.encode())
             record = record.with_file(step.path, files[step.path])
     return Installed(record=parse_record(format_record(record)), files=files)
@@ -138,13 +143,13 @@ def after(steps) -> Installed:
     ],
 )
 def test_what_would_fail_later_is_found_with_its_remedy(facts, name, fatal, remedy) -> None:
-    (found,) = check(WANTED, facts)
+    (found,) = run_preflight_checks(WANTED, facts)
     assert (found.check, found.fatal) == (name, fatal)
     assert remedy in found.message
 
 
 def test_an_installation_is_not_in_its_own_way() -> None:
-    assert check(WANTED, FACTS) == []
+    assert run_preflight_checks(WANTED, FACTS) == []
     running = replace(
         having(record=RECORD, running=True),
         taken={6443: "in use"},
@@ -152,7 +157,7 @@ def test_an_installation_is_not_in_its_own_way() -> None:
         routes=(("cni0", IPv4Network("10.244.0.0/24")),),
         cni_files=(paths.CNI_FILE.name, "87-podman.conflist"),
     )
-    assert check(WANTED, running) == []
+    assert run_preflight_checks(WANTED, running) == []
 
 
 @pytest.mark.parametrize(
@@ -174,9 +179,9 @@ def test_the_memory_cgroup_is_looked_for(tmp_path, controllers, missing) -> None
     ],
 )
 def test_packages_are_installed_for_missing_programs_only(release, lacks, names) -> None:
-    system, manager = packages.distribution(release)
+    system, manager = packages.detect_distribution(release)
     programs = {name: at for name, at in FACTS.programs.items() if name not in lacks}
-    steps = plan(WANTED, replace(FACTS, system=system, manager=manager, programs=programs))
+    steps = plan_install(WANTED, replace(FACTS, system=system, manager=manager, programs=programs))
     assert [s.names for s in steps if isinstance(s, do.InstallPackages)] == [names]
     assert "--no-remove" in packages.install_command("apt", names)
 
@@ -188,23 +193,25 @@ def test_containerd_shares_no_directory_with_the_machines() -> None:
     assert not {"/run/containerd", "/etc/containerd", "/var/lib/containerd"} & {
         "/".join(word.split("/")[:depth]) for word in str(config).split("'") for depth in (3, 4)
     }
-    assert 'RequiresMountsFor="/srv/my \\"data\\" 100%%"' in texts.unit(None, odd)
+    assert 'RequiresMountsFor="/srv/my \\"data\\" 100%%"' in texts.render_service_unit(None, odd)
 
 
 def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
-    was = after(plan(WANTED, FACTS))
+    was = after(plan_install(WANTED, FACTS))
     edited = {paths.CONTAINERD_CONFIG: "edited", paths.COMMAND: "pipx's"}
     old = replace(was, files={**was.files, **edited}, environments=(FACTS.software.directory,))
     newer = replace(FACTS.software, directory=paths.LIB / "newer")
-    steps = plan(replace(WANTED, settings=None), replace(FACTS, installed=old, software=newer))
-    assert paths_of(steps, do.Write) == {paths.LAUNCHER}
-    assert paths_of(steps[-1].otherwise, do.Write) == {paths.LAUNCHER}
+    steps = plan_install(
+        replace(WANTED, settings=None), replace(FACTS, installed=old, software=newer)
+    )
+    assert paths_of(steps, do.WriteFile) == {paths.LAUNCHER}
+    assert paths_of(steps[-1].otherwise, do.WriteFile) == {paths.LAUNCHER}
 
 
 def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
     unit = OLD_UNIT.replace(" --name m ", " --name m --ingress \\\n --tls-san 'a b' ")
-    kept = adopted(parse(provisioned.unit_flags(unit)))
-    assert complete(kept, address="10.0.2.15", joined=None) == {
+    kept = settings_from_manual_start(parse_up_arguments(provisioned.unit_flags(unit)))
+    assert with_install_defaults(kept, address="10.0.2.15", joined=None) == {
         "role": ["master", "node"],
         "runtime": "cri",
         "name": "m",
@@ -214,13 +221,13 @@ def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
         "ingress": True,
         "tls-san": ["a b"],
     }
-    wanted = replace(WANTED, node=Node(endpoint=paths.MACHINE_ENDPOINT))
+    wanted = replace(WANTED, node=InstalledNode(endpoint=paths.MACHINE_ENDPOINT))
     facts = with_unit(unit, running=True, data=RAN_PODS)
-    assert check(wanted, facts) == []
-    steps = plan(wanted, facts)
-    assert [s.service for s in steps if isinstance(s, do.Restart)] == ["wherry"]
-    assert paths.UNIT in paths_of(steps, do.Write)
-    assert not [path for path in paths_of(steps, do.Write) if "containerd" in str(path)]
+    assert run_preflight_checks(wanted, facts) == []
+    steps = plan_install(wanted, facts)
+    assert [s.service for s in steps if isinstance(s, do.RestartService)] == ["wherry"]
+    assert paths.UNIT in paths_of(steps, do.WriteFile)
+    assert not [path for path in paths_of(steps, do.WriteFile) if "containerd" in str(path)]
 
 
 @pytest.mark.parametrize(
@@ -237,7 +244,7 @@ def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
     ],
 )
 def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
-    assert merge(kept, parse(given.split())) == result
+    assert merge_given_flags(kept, parse_up_arguments(given.split())) == result
     text = format_settings(result, "name: a  # the owner's\n")
     assert text.startswith("# the owner's\n")
     read = parse_flags(up.command, text, home="/")
@@ -246,7 +253,9 @@ def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
 
 def test_a_joined_machine_leaves_name_and_address_to_its_machine_file() -> None:
     joined = {"role": ["node"], "name": "n", "address": "192.168.1.11"}
-    assert not joined.keys() & complete(joined, address="10.0.2.15", joined=joined).keys()
+    assert (
+        not joined.keys() & with_install_defaults(joined, address="10.0.2.15", joined=joined).keys()
+    )
 
 
 @pytest.mark.parametrize(
@@ -268,14 +277,14 @@ def test_wrong_flags_are_refused_before_the_machine_is_looked_at(flags, message)
 def test_the_firewall_gets_what_it_lacks_and_loses_only_that() -> None:
     shown = "Added user rules:\nufw allow 22/tcp\nufw allow from 10.244.0.0/16 comment 'mine'\n"
     facts = replace(FACTS, firewall=firewall.Firewall("ufw", firewall.parse_ufw(shown)))
-    added = [s.rule for s in plan(WANTED, facts) if isinstance(s, do.ChangeFirewall)]
-    assert [" ".join(firewall.commands(rule, "remove")[0]) for rule in added] == [
+    added = [s.rule for s in plan_install(WANTED, facts) if isinstance(s, do.ChangeFirewall)]
+    assert [" ".join(firewall.rule_commands(rule, "remove")[0]) for rule in added] == [
         "ufw delete allow from 192.168.1.0/24 to any port 6443 proto tcp",
         "ufw route delete allow from 10.244.0.0/16",
         "ufw route delete allow to 10.244.0.0/16",
     ]
     record = Record(data_dir=str(paths.DATA), node=NODE, firewall=tuple(added))
-    without = plan(
+    without = plan_install(
         replace(WANTED, firewall=False), replace(facts, installed=Installed(record=record))
     )
     for steps in (without, plan_removal(record, Installed(), purge=False)):
@@ -284,35 +293,42 @@ def test_the_firewall_gets_what_it_lacks_and_loses_only_that() -> None:
 
 
 def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
-    was = after(plan(WANTED, having(present=frozenset({paths.KUBELET}))))
+    was = after(plan_install(WANTED, having(present=frozenset({paths.KUBELET}))))
     names = frozenset({"store", "agent", "photos"})
     now = replace(was, files={**was.files, paths.MODULES: "edited"}, data=names)
     plain, purge = (plan_removal(now.record, now, purge=each) for each in (False, True))
     program = {paths.UNIT, paths.RUNTIME_UNIT, paths.QUIET_MOUNTS, paths.COMMAND, paths.LIB}
-    assert paths_of(plain, do.Remove) == {*program, paths.RUN, paths.CNI_FILE, paths.CNI_ADDRESSES}
+    assert paths_of(plain, do.RemovePath) == {
+        *program,
+        paths.RUN,
+        paths.CNI_FILE,
+        paths.CNI_ADDRESSES,
+    }
     assert do.Note("volumes stay in /var/lib/wherry/agent/storage") in plain
-    assert paths_of(purge, do.Remove) - paths_of(plain, do.Remove) == {
+    assert paths_of(purge, do.RemovePath) - paths_of(plain, do.RemovePath) == {
         *(paths.DATA / "store", paths.DATA / "agent", *paths.POD_TREES[1:]),
         *(paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.RECORD),
     }
     kinds = [type(step) for step in purge]
-    assert kinds.index(do.EndPods) < kinds.index(do.Unmount) < kinds.index(do.Remove)
+    assert kinds.index(do.RemovePods) < kinds.index(do.Unmount) < kinds.index(do.RemovePath)
 
 
 def test_a_purge_takes_the_stores_that_a_recovery_or_a_rejoin_has_left() -> None:
     ours = {f"store.{tool.ASIDE}-1" for tool in (recovery, rejoin)}
     ours |= {f"store.{tool.BUILDING}" for tool in (recovery, rejoin)}
     found = Installed(data=frozenset({*ours, "store.before-upgrade"}))
-    removed = paths_of(plan_removal(RECORD, found, purge=True), do.Remove)
+    removed = paths_of(plan_removal(RECORD, found, purge=True), do.RemovePath)
     assert {path.name for path in removed if path.parent == paths.DATA} == ours
 
 
 def test_a_removal_spares_the_k3s_that_has_taken_over() -> None:
     record = Record(data_dir="/srv", node=NODE, directories=(str(paths.KUBELET),))
     steps = plan_removal(record, Installed(other_kubelet="k3s-server"), purge=True)
-    assert do.EndPods(NODE, cgroups=False) in steps
+    assert do.RemovePods(NODE, cgroups=False) in steps
     assert not [s for s in steps if isinstance(s, do.RemoveNetwork)]
-    assert not [s for s in steps if isinstance(s, do.Remove | do.Unmount) and "kubelet" in str(s)]
+    assert not [
+        s for s in steps if isinstance(s, do.RemovePath | do.Unmount) and "kubelet" in str(s)
+    ]
 
 
 @pytest.mark.parametrize("podman", [False, True])
@@ -329,7 +345,7 @@ def test_only_our_chains_are_removed(podman) -> None:
     actual, expected, others = FakeIptables(), FakeIptables(), ["podman"] * podman
     actual.take(saved := table("wherry", *others, overlay=True))
     expected.take(table(*others))
-    for text in rules.removal(parse_save(saved)):
+    for text in rules.iptables_removal_input(parse_save(saved)):
         actual.take(text)
     assert actual.chains == expected.chains
 
@@ -346,7 +362,7 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
         "table inet mine {\n}\n"
         f"table ip wherry-dns {{\n{chain('in', 'drop')}}}\n"
     )
-    assert rules.leftovers(ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]) == [
+    assert rules.leftover_nft_objects(ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]) == [
         "table ip wherry-dns",
         "chain ip filter INPUT",
         "chain ip nat OUTPUT",
@@ -355,17 +371,17 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
 
 
 def test_settings_that_a_process_refuses_are_taken_back() -> None:
-    assert plan(WANTED, FACTS)[-1] == do.WaitReady()
-    write, start, _ = plan(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
+    assert plan_install(WANTED, FACTS)[-1] == do.WaitReady()
+    write, start, _ = plan_install(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
     assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")
 
 
 @pytest.mark.release
 def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
-    found = software.find_software()
+    found = software.plan_software_copy()
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
-    software.copy(replace(found, directory=tmp_path / "copy"), print)
+    software.create_environment(replace(found, directory=tmp_path / "copy"), print)
     script = f"from {prose.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
     file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
     assert Path(file).is_relative_to(tmp_path)
@@ -385,13 +401,13 @@ def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
     ],
 )
 def test_a_directory_whose_files_a_purge_would_take_is_refused(names, record, refused):
-    found = check(WANTED, having(record=record, data=frozenset(names)))
+    found = run_preflight_checks(WANTED, having(record=record, data=frozenset(names)))
     assert [each.fatal for each in found if each.check == "data-dir"] == ([True] if refused else [])
 
 
 def test_an_add_ons_port_gets_a_firewall_rule(tmp_path):
     wanted = wanted_from({"data-dir": str(tmp_path), "address": "192.168.1.10", "enable": ["mesh"]})
-    steps = plan(wanted, replace(FACTS, firewall=firewall.Firewall("ufw")))
+    steps = plan_install(wanted, replace(FACTS, firewall=firewall.Firewall("ufw")))
     assert [s for s in steps if isinstance(s, do.ChangeFirewall) and str(PILOT_PORT) in s.rule.text]
 
 

@@ -8,18 +8,25 @@ import pytest
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 from wherry.machine.install import steps as do
-from wherry.machine.install.facts import Facts, Installed, Software, Wanted
-from wherry.machine.install.plan import plan
-from wherry.machine.install.record import Node
+from wherry.machine.install.facts import (
+    DesiredInstallation,
+    Installed,
+    MachineFacts,
+    SoftwareEnvironment,
+)
+from wherry.machine.install.plan import plan_install
+from wherry.machine.install.record import InstalledNode
 
-WANTED = Wanted(
+WANTED = DesiredInstallation(
     settings=None,
     data_dir=paths.DATA,
     address="192.168.1.10",
     master=True,
-    node=Node(endpoint=paths.OWN_ENDPOINT),
+    node=InstalledNode(endpoint=paths.OWN_ENDPOINT),
 )
-FACTS = Facts(software=Software(directory=paths.LIB / "new", python="python3"), now=1.8e9)
+FACTS = MachineFacts(
+    software=SoftwareEnvironment(directory=paths.LIB / "new", python="python3"), now=1.8e9
+)
 CRI = "io.containerd.grpc.v1.cri"
 GPU = f"""
 version = 2
@@ -29,13 +36,15 @@ version = 2
 """
 
 
-def having(*texts: str) -> Facts:
+def having(*texts: str) -> MachineFacts:
     files = {paths.DROP_INS / f"{index}.toml": text.encode() for index, text in enumerate(texts)}
     return replace(FACTS, drop_ins=dict(reversed(files.items())))
 
 
 def config(*texts: str) -> dict:
-    writes = [step for step in plan(WANTED, having(*texts)) if isinstance(step, do.Write)]
+    writes = [
+        step for step in plan_install(WANTED, having(*texts)) if isinstance(step, do.WriteFile)
+    ]
     [write] = [step for step in writes if step.path == paths.CONTAINERD_CONFIG]
     assert write.mode == 0o600
     return tomllib.loads(write.text)
@@ -89,10 +98,10 @@ def test_a_drop_in_that_would_break_the_node_is_refused_by_name(text: str, said:
 
 def test_drop_ins_that_have_no_effect_are_named() -> None:
     edited = replace(having(GPU), installed=Installed(files={paths.CONTAINERD_CONFIG: "edited"}))
-    foreign = replace(WANTED, node=Node(endpoint=paths.MACHINE_ENDPOINT))
-    assert "has no effect: move your changes" in str(plan(WANTED, edited))
-    assert "has no effect: Wherry runs no containerd" in str(plan(foreign, having(GPU)))
-    assert "has no effect" not in str(plan(WANTED, having(GPU)))
+    foreign = replace(WANTED, node=InstalledNode(endpoint=paths.MACHINE_ENDPOINT))
+    assert "has no effect: move your changes" in str(plan_install(WANTED, edited))
+    assert "has no effect: Wherry runs no containerd" in str(plan_install(foreign, having(GPU)))
+    assert "has no effect" not in str(plan_install(WANTED, having(GPU)))
 
 
 def test_the_default_runtime_must_be_defined_by_some_file() -> None:
@@ -103,10 +112,10 @@ def test_the_default_runtime_must_be_defined_by_some_file() -> None:
 
 
 def test_a_failed_start_puts_the_earlier_configuration_back() -> None:
-    def way_back(facts: Facts) -> tuple[do.Step, ...]:
-        return next(s for s in plan(WANTED, facts) if isinstance(s, do.WaitReady)).otherwise
+    def way_back(facts: MachineFacts) -> tuple[do.Step, ...]:
+        return next(s for s in plan_install(WANTED, facts) if isinstance(s, do.WaitReady)).otherwise
 
     write, runtime, wherry, _ = way_back(replace(having(GPU), runtime_config="earlier"))
-    assert write == do.Write(paths.CONTAINERD_CONFIG, "earlier", 0o600)
+    assert write == do.WriteFile(paths.CONTAINERD_CONFIG, "earlier", 0o600)
     assert (runtime.service, wherry.service) == (paths.RUNTIME_SERVICE, paths.SERVICE)
     assert way_back(having(GPU)) == ()

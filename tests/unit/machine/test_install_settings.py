@@ -17,21 +17,21 @@ from wherry.cli import up
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.machine import addons, lock, ports
 from wherry.machine.backup.contents import LastStart
-from wherry.machine.backup.last_restore import note_restored
+from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.install import paths, steps
-from wherry.machine.install.checks import check
-from wherry.machine.install.facts import Facts, Installed, Software
+from wherry.machine.install.checks import run_preflight_checks
+from wherry.machine.install.facts import Installed, MachineFacts, SoftwareEnvironment
 from wherry.machine.install.record import Record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import wanted as wanted_from
-from wherry.machine.layout import Host
+from wherry.machine.install.wanted import desired_installation as wanted_from
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.machine.ownership import other_files, own_files
-from wherry.machine.plan import PORTS, Machine, plan
-from wherry.machine.settings.files import move
-from wherry.machine.settings.flags import parse
+from wherry.machine.plan import PORTS, MachineConfig, plan_processes
+from wherry.machine.settings.files import merge_machine_yaml
+from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.up.address import choose_address
 
 JOINED = """\
@@ -46,7 +46,7 @@ kube-apiserver-arg: [encryption-provider-config=/e.yaml]
 
 
 def wanted(directory: Path, flags: str = ""):
-    return wanted_from(parse([f"--data-dir={directory}", *flags.split()]))
+    return wanted_from(parse_up_arguments([f"--data-dir={directory}", *flags.split()]))
 
 
 def write(directory: Path, *names: str) -> None:
@@ -89,21 +89,21 @@ def test_the_flags_of_a_restore_all_move_to_the_installation(tmp_path):
     (tmp_path / "machine.yaml").write_text(
         "name: m\naddress: 198.51.100.2\nkubelet-arg: [max-pods=50]\nruntime-endpoint: /other.sock"
     )
-    with lock.locked(tmp_path, "wherry restore"):
+    with lock.lock_data_directory(tmp_path, "wherry restore"):
         pass
     found = wanted(tmp_path, "--dns-arg upstream=198.51.100.3")
     kept = yaml.safe_load(found.settings)
     assert (kept["name"], kept["kubelet-arg"][-1], found.machine_file) == ("m", "max-pods=50", "")
-    assert found.own_runtime
+    assert found.has_own_runtime
 
 
 def test_etcds_flags_outlast_a_restore_but_not_a_join_without_them(tmp_path):
     own = {ENDPOINT: "https://198.51.100.9", **dict.fromkeys(FILES, "/etcd.pem")}
     (tmp_path / "restore.unstarted").touch()
-    assert move(own, tmp_path).flags == own
+    assert merge_machine_yaml(own, tmp_path).flags == own
     (tmp_path / "restore.unstarted").unlink()
     (tmp_path / "machine.yaml").write_text(JOINED)
-    assert own.keys().isdisjoint(move(own, tmp_path, newer=True).flags)
+    assert own.keys().isdisjoint(merge_machine_yaml(own, tmp_path, newer=True).flags)
     (tmp_path / "machine.yaml").write_text(JOINED + yaml.safe_dump(own))
     assert "datastore" not in wanted(tmp_path, "--datastore-endpoint=").settings
 
@@ -174,9 +174,11 @@ def test_the_trial_leaves_out_what_the_machine_lacks(tmp_path, flags, tried):
 def test_an_add_ons_port_is_checked_unless_the_add_on_has_it(tmp_path, running, ran, refused):
     start = LastStart({"enable": ["mesh"] if ran else []}, str(tmp_path), "/")
     (tmp_path / "last-start.json").write_bytes(msgspec.json.encode(start))
-    facts = Facts(software=Software(directory=tmp_path, python="python3"), now=1.8e9)
+    facts = MachineFacts(
+        software=SoftwareEnvironment(directory=tmp_path, python="python3"), now=1.8e9
+    )
     facts = replace(facts, installed=Installed(running=running), taken={15012: "in use"})
-    found = check(wanted(tmp_path, "--enable mesh"), facts)
+    found = run_preflight_checks(wanted(tmp_path, "--enable mesh"), facts)
     assert any(each.check == "ports" and "addon-mesh" in each.message for each in found) == refused
 
 
@@ -193,16 +195,24 @@ def test_an_add_ons_port_is_checked_unless_the_add_on_has_it(tmp_path, running, 
 def test_a_master_keeps_the_pod_range_of_its_last_start(tmp_path, was, flags, remedy):
     if was is not None:
         recorded = {**was, "service-cidr": "10.96.0.0/12"}
-        write_masters(tmp_path, ClusterFile((Host("m1", "198.51.100.1"),), recorded))
-    facts = Facts(software=Software(directory=tmp_path, python="python3"), now=1.8e9)
-    found = [each for each in check(wanted(tmp_path, flags), facts) if each.check == "ranges"]
+        write_masters(tmp_path, ClusterFile((ClusterHost("m1", "198.51.100.1"),), recorded))
+    facts = MachineFacts(
+        software=SoftwareEnvironment(directory=tmp_path, python="python3"), now=1.8e9
+    )
+    found = [
+        each
+        for each in run_preflight_checks(wanted(tmp_path, flags), facts)
+        if each.check == "ranges"
+    ]
     advised = [(each.fatal, each.message.rpartition("--cluster-cidr ")[2]) for each in found]
     assert advised == ([(True, remedy)] if remedy else [])
 
 
 def test_the_example_firewall_and_the_load_balancer_know_every_port():
     own = (*ports.TCP, *ports.TUNNELS, *ports.DNS)
-    further = [port for addon in addons.find(addons.installed()) for port in addon.ports]
+    further = [
+        port for addon in addons.find_addons(addons.installed_addons()) for port in addon.ports
+    ]
     example = (ROOT / "scripts/provision/firewall.nft").read_text()
     for port in (port for port in (*own, *further) if port.clients):
         assert re.search(rf"(?m)^ +[^#\n]*{port.protocol.lower()}[^#\n]* {port.number}\b", example)
@@ -211,9 +221,11 @@ def test_the_example_firewall_and_the_load_balancer_know_every_port():
 
 
 def test_no_load_balancer_gets_an_add_ons_port(tmp_path):
-    host, mesh = Host("m", "198.51.100.2"), addons.find(["mesh"])
-    machine = Machine(host, tmp_path, PORTS, frozenset({"master"}), masters=(host,), addons=mesh)
-    (manager,) = (each for each in plan(machine) if each.name == "controller-manager")
+    host, mesh = ClusterHost("m", "198.51.100.2"), addons.find_addons(["mesh"])
+    machine = MachineConfig(
+        host, tmp_path, PORTS, frozenset({"master"}), masters=(host,), addons=mesh
+    )
+    (manager,) = (each for each in plan_processes(machine) if each.name == "controller-manager")
     assert "--service-lb-reserved-port=15012" in manager.arguments
 
 
@@ -231,7 +243,7 @@ def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
     owners = ["logs/nginx.log", "snapshots/mine.snap", "files/srv/cv.pdf", "archive/wherry.tar"]
     owners += ["last-year.json", "thesis.unfinished"]
     write(data, *ours, *restored, *owners)
-    note_restored(data, restored)
+    record_restored_files(data, restored)
     write(certs, "mine/hosts.toml", "mine/ca.crt", "agents/wherry-a-ca.pem")
     (certs / "agents/hosts.toml").write_bytes(HEADER)
 
@@ -239,7 +251,7 @@ def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
     names = frozenset(path.name for path in data.iterdir())
     installed = Installed(data=names, own_files=own, others=other_files(data, own, certs))
     planned = plan_removal(Record(data_dir=str(data)), installed, purge=True)
-    removed = [step.path for step in planned if isinstance(step, steps.Remove)]
+    removed = [step.path for step in planned if isinstance(step, steps.RemovePath)]
 
     files = (path for path in tmp_path.rglob("*") if path.is_file())
     left = {path for path in files if not any(map(path.is_relative_to, removed))}

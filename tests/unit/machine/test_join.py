@@ -11,23 +11,23 @@ from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.join.cluster_info import read_cluster_info
-from wherry.machine.join.join_token import JoinToken, ca_fingerprint, parse_token, pinned
-from wherry.machine.join.node import Join
-from wherry.machine.join.server import Address, parse_address
-from wherry.machine.layout import Host
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.join.cluster_info import parse_cluster_info
+from wherry.machine.join.join_token import JoinToken, ca_fingerprint, find_pinned_ca, parse_token
+from wherry.machine.join.node import JoinNode
+from wherry.machine.join.server import ApiServerAddress, parse_address
+from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     JoinedMachine,
-    doors,
     format_machine,
+    grpc_endpoints,
     parse_machine,
 )
 from wherry.pki.certificates import create_ca, identity
-from wherry.pki.node import node_pairs
-from wherry.pki.request import belongs, signed_by
+from wherry.pki.node import node_certificate_subjects
+from wherry.pki.request import matches_private_key, signed_by
 
-N1 = Host("n1", "10.0.0.11")
+N1 = ClusterHost("n1", "10.0.0.11")
 DAY_S = 86_400.0
 
 
@@ -38,15 +38,15 @@ def joining(
     token: JoinToken | None = None,
     disk: Disk | None = None,
     timeout_s: float = 30,
-) -> Join:
+) -> JoinNode:
     disk = disk or Disk()
-    return Join(
+    return JoinNode(
         directory,
         JoinServer(cluster),
         token or cluster.token,
         clock=cluster.clock,
         rng=Random(1),
-        pairs=Pairs(directory / "pki", write=disk.write, rename=disk.rename),
+        pairs=KeyPairFiles(directory / "pki", write=disk.write, rename=disk.rename),
         write=disk.write,
         timeout_s=timeout_s,
     )
@@ -58,13 +58,13 @@ def files(directory: Path) -> dict[str, bytes]:
     }
 
 
-def check_joined(cluster: JoinCluster, directory: Path, host: Host = N1) -> None:
+def check_joined(cluster: JoinCluster, directory: Path, host: ClusterHost = N1) -> None:
     pki, ca = directory / "pki", cluster.ca.certificate
     assert (pki / "ca.crt").read_bytes() == ca
-    for name, subject in node_pairs(host.name, host.address).items():
+    for name, subject in node_certificate_subjects(host.name, host.address).items():
         certificate, key = (pki / f"{name}.{end}" for end in ("crt", "key"))
         assert identity(certificate.read_bytes()) == (subject.user, subject.groups)
-        assert belongs(certificate.read_bytes(), key.read_bytes())
+        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(certificate.read_bytes(), ca, now_s=cluster.clock.now())
         assert key.stat().st_mode & 0o777 == 0o600
     assert not list(directory.rglob("*.next"))
@@ -77,13 +77,13 @@ def test_a_machine_gets_all_it_needs_and_a_second_run_nothing(tmp_path: Path) ->
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         join = joining(cluster, tmp_path)
-        assert not join.complete("n1", "")
+        assert not join.is_already_joined("n1", "")
         await join.run("n1")
         check_joined(cluster, tmp_path)
         assert cluster.made == 4
         before = files(tmp_path)
-        assert join.complete("n1", "10.0.0.11")
-        assert join.complete("", "")
+        assert join.is_already_joined("n1", "10.0.0.11")
+        assert join.is_already_joined("", "")
         await join.run("n1")
         assert (files(tmp_path), cluster.made) == (before, 4)
 
@@ -111,15 +111,15 @@ def test_what_makes_a_directory_incomplete(tmp_path: Path) -> None:
         cluster = JoinCluster(VirtualClock())
         join = joining(cluster, tmp_path)
         await join.run("n1")
-        assert not join.complete("n2", "")
-        assert not join.complete("n1", "10.0.0.12")
+        assert not join.is_already_joined("n2", "")
+        assert not join.is_already_joined("n1", "10.0.0.12")
         foreign = replace(cluster.token, ca_hash="0" * 64)
-        assert not joining(cluster, tmp_path, token=foreign).complete("n1", "")
+        assert not joining(cluster, tmp_path, token=foreign).is_already_joined("n1", "")
         for name in ("machine.yaml", "pki/ca.crt", "pki/dns.crt", "pki/dns.key"):
             moved = (tmp_path / name).rename(tmp_path / "moved")
-            assert not join.complete("n1", ""), name
+            assert not join.is_already_joined("n1", ""), name
             moved.rename(tmp_path / name)
-        assert join.complete("n1", "")
+        assert join.is_already_joined("n1", "")
 
     virtual_loop.run(main())
 
@@ -129,10 +129,10 @@ def test_another_name_or_address_makes_other_certificates(tmp_path: Path) -> Non
         cluster = JoinCluster(VirtualClock())
         await joining(cluster, tmp_path).run("n1")
         await joining(cluster, tmp_path).run("n1", "10.0.0.12")
-        check_joined(cluster, tmp_path, Host("n1", "10.0.0.12"))
+        check_joined(cluster, tmp_path, ClusterHost("n1", "10.0.0.12"))
         assert cluster.made == 5
         await joining(cluster, tmp_path).run("n2", "10.0.0.12")
-        check_joined(cluster, tmp_path, Host("n2", "10.0.0.12"))
+        check_joined(cluster, tmp_path, ClusterHost("n2", "10.0.0.12"))
 
     virtual_loop.run(main())
 
@@ -145,7 +145,7 @@ def test_a_machine_that_was_off_too_long_joins_again(tmp_path: Path) -> None:
         clock.skew_s = 2 * DAY_S
         cluster.requests.clear()  # a day old: the cluster has cleaned them away
         join = joining(cluster, tmp_path)
-        assert not join.complete("n1", "")
+        assert not join.is_already_joined("n1", "")
         await join.run("n1")
         check_joined(cluster, tmp_path)
 
@@ -329,24 +329,24 @@ def test_a_token_as_editors_and_shells_hand_it_on(form: str) -> None:
 
 def test_of_a_bundle_only_the_tokens_authority_is_taken() -> None:
     old, new = (create_ca(name, now_s=0).certificate for name in ("old", "new"))
-    assert pinned(old + new, ca_fingerprint(new)) == new
+    assert find_pinned_ca(old + new, ca_fingerprint(new)) == new
     with pytest.raises(ConfigError, match="cannot be read"):
-        pinned(b"x", ca_fingerprint(new))
+        find_pinned_ca(b"x", ca_fingerprint(new))
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("https://10.0.0.1:7443", Address("10.0.0.1", 7443)),
-        ("https://master.example.org", Address("master.example.org", 6443)),
-        ("https://10.0.0.1:6443/", Address("10.0.0.1", 6443)),
-        ("10.0.0.1", Address("10.0.0.1", 6443)),
-        ("10.0.0.1:7443", Address("10.0.0.1", 7443)),
-        ("fd00::1", Address("fd00::1", 6443)),
-        ("https://[fd00::1]:7443", Address("fd00::1", 7443)),
+        ("https://10.0.0.1:7443", ApiServerAddress("10.0.0.1", 7443)),
+        ("https://master.example.org", ApiServerAddress("master.example.org", 6443)),
+        ("https://10.0.0.1:6443/", ApiServerAddress("10.0.0.1", 6443)),
+        ("10.0.0.1", ApiServerAddress("10.0.0.1", 6443)),
+        ("10.0.0.1:7443", ApiServerAddress("10.0.0.1", 7443)),
+        ("fd00::1", ApiServerAddress("fd00::1", 6443)),
+        ("https://[fd00::1]:7443", ApiServerAddress("fd00::1", 7443)),
     ],
 )
-def test_servers(text: str, expected: Address) -> None:
+def test_servers(text: str, expected: ApiServerAddress) -> None:
     assert parse_address(text) == expected
     assert parse_address(expected.url) == expected
 
@@ -375,20 +375,20 @@ def test_what_is_no_server(text: str) -> None:
 )
 def test_a_cluster_info_that_is_none(info: dict[str, object]) -> None:
     with pytest.raises(ValueError, match=r".+"):
-        read_cluster_info(info)
+        parse_cluster_info(info)
 
 
 def test_doors() -> None:
-    assert doors(["10.0.0.2", "10.0.0.1"], 6444, first="10.0.0.2") == (
+    assert grpc_endpoints(["10.0.0.2", "10.0.0.1"], 6444, first="10.0.0.2") == (
         "10.0.0.2:6444",
         "10.0.0.1:6444",
     )
-    assert doors([], 6444, first="127.0.0.1") == ("127.0.0.1:6444",)
-    assert doors(["fd00::1"], 6444, first="vip.example.org") == ("[fd00::1]:6444",)
+    assert grpc_endpoints([], 6444, first="127.0.0.1") == ("127.0.0.1:6444",)
+    assert grpc_endpoints(["fd00::1"], 6444, first="vip.example.org") == ("[fd00::1]:6444",)
 
 
 def test_the_machine_file() -> None:
-    machine = JoinedMachine(Host("1", "10.0.0.11"), ("10.0.0.1:6444",))
+    machine = JoinedMachine(ClusterHost("1", "10.0.0.11"), ("10.0.0.1:6444",))
     assert parse_machine(format_machine(machine)) == machine
     for data in (b"", b"{", b"x", b"name: a", b"{name: a, address: b, apiserver: x}"):
         assert parse_machine(data) is None

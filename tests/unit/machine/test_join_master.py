@@ -13,18 +13,18 @@ from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError
 from wherry.machine.join.join_token import JoinToken
 from wherry.machine.join.master import JoinMaster
-from wherry.machine.join.master_files import PUBLIC, seal
+from wherry.machine.join.master_files import PUBLIC, encrypt_files
 from wherry.machine.join.new_token import token_secret
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, parse_machine
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.pki.certificates import identity
-from wherry.pki.request import belongs, signed_by
+from wherry.pki.request import matches_private_key, signed_by
 from wherry.store.members.membership import MemberInfo
 
 KEY = bytes(range(32))
 FLAGS = {"service-cidr": "10.96.0.0/12", "ports-from": 21000}
-M1, M2 = Host("m1", "10.0.0.1"), Host("m2", "127.0.0.1")
+M1, M2 = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "127.0.0.1")
 ONE = MemberInfo(1, "m1", "10.0.0.1:21003")
 ROLES = ("master",)
 
@@ -56,7 +56,7 @@ def shared(cluster: JoinCluster) -> dict[str, bytes]:
 def master_token(cluster: JoinCluster, store_id: bytes = b"") -> JoinToken:
     token = replace(cluster.token, key=KEY.hex())
     files = shared(cluster) | ({"store.sock.cluster": store_id} if store_id else {})
-    sealed = seal(files, KEY, bytes(12), token.ident)
+    sealed = encrypt_files(files, KEY, bytes(12), token.ident)
     secret = token_secret(token, "master", expires_s=cluster.clock.now() + 7200, sealed=sealed)
     cluster.secrets[secret["metadata"]["name"]] = secret
     return token
@@ -88,7 +88,7 @@ def check_joined(cluster: JoinCluster, directory: Path) -> None:
             assert name in PUBLIC or (directory / name).stat().st_mode & 0o777 == 0o600
     for name in ("store-m2", "apiserver", "scheduler", "controller-manager", "agent-m2", "admin"):
         certificate, key = (directory / "pki" / f"{name}.{end}" for end in ("crt", "key"))
-        assert belongs(certificate.read_bytes(), key.read_bytes())
+        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(
             certificate.read_bytes(), cluster.ca.certificate, now_s=cluster.clock.now()
         )
@@ -104,13 +104,13 @@ def test_a_machine_gets_all_that_a_master_needs(tmp_path: Path) -> None:
     async def main() -> None:
         cluster, stores = JoinCluster(VirtualClock()), Stores()
         join = joining(cluster, tmp_path, master_token(cluster), stores=stores)
-        assert not join.complete(ROLES, "", "")
+        assert not join.is_already_joined(ROLES, "", "")
         await join.run(ROLES, "m2", M2.address)
         check_joined(cluster, tmp_path)
         assert [asked.masters for asked in stores.asked] == [(M1,)]
-        assert join.complete(ROLES, "m2", "")
-        assert not join.complete(ROLES, "m3", "")
-        assert not join.complete(("master", "node"), "m2", "")
+        assert join.is_already_joined(ROLES, "m2", "")
+        assert not join.is_already_joined(ROLES, "m3", "")
+        assert not join.is_already_joined(("master", "node"), "m2", "")
 
     virtual_loop.run(main())
 

@@ -3,9 +3,9 @@
 import pytest
 import yaml
 
-from wherry.machine.kubeconfig import Access, Kubeconfig, follow, merge
+from wherry.machine.kubeconfig import AdminAccess, Kubeconfig, merge_context, update_admin_access
 
-ACCESS = Access("https://10.0.0.1:6443", b"ca", b"certificate", b"key")
+ACCESS = AdminAccess("https://10.0.0.1:6443", b"ca", b"certificate", b"key")
 OTHERS = """\
 apiVersion: v1
 clusters:
@@ -33,8 +33,8 @@ users:
 
 def test_entries_of_others_keep_their_text() -> None:
     config = Kubeconfig(OTHERS)
-    config.put("clusters", "wherry", {"server": "https://a"})
-    config.put("users", "u", {"token": "0012"})
+    config.set_entry("clusters", "wherry", {"server": "https://a"})
+    config.set_entry("users", "u", {"token": "0012"})
     assert yaml.safe_load(config.format())["users"][1] == {"name": "u", "user": {"token": "0012"}}
     config.remove("clusters", "wherry")
     config.remove("users", "u")
@@ -44,17 +44,17 @@ def test_entries_of_others_keep_their_text() -> None:
 @pytest.mark.parametrize(("directory", "namespace"), [("/a", "shop"), ("/another", None)])
 def test_merge_keeps_the_namespace_of_the_same_clusters_context(directory, namespace) -> None:
     config, admin = Kubeconfig(OTHERS), Kubeconfig("")
-    follow(admin, ACCESS)
-    merge(config, "dev", admin, "/a")
-    config.put("contexts", "dev", {**config.get("contexts", "dev"), "namespace": "shop"})
-    merge(config, "dev", admin, directory)
+    update_admin_access(admin, ACCESS)
+    merge_context(config, "dev", admin, "/a")
+    config.set_entry("contexts", "dev", {**config.get("contexts", "dev"), "namespace": "shop"})
+    merge_context(config, "dev", admin, directory)
     assert config.get("contexts", "dev").get("namespace") == namespace
 
 
 @pytest.mark.parametrize("text", ["", "clusters: []\nusers:\n", "{clusters: null, kind: Config}"])
 def test_a_file_with_nothing_in_it_is_filled(text: str) -> None:
     config = Kubeconfig(text)
-    assert follow(config, ACCESS)
+    assert update_admin_access(config, ACCESS)
     again = Kubeconfig(config.format())
     assert again.current_context == "kubernetes-admin@wherry"
     context = again.get("contexts", again.current_context)
@@ -63,7 +63,7 @@ def test_a_file_with_nothing_in_it_is_filled(text: str) -> None:
         "client-certificate-data": "Y2VydGlmaWNhdGU=",
         "client-key-data": "a2V5",
     }
-    assert not follow(again, ACCESS)
+    assert not update_admin_access(again, ACCESS)
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_a_file_with_nothing_in_it_is_filled(text: str) -> None:
 )
 def test_a_file_of_an_earlier_version_follows_unless_it_has_a_name(server: str, then: str) -> None:
     config = Kubeconfig(f"clusters: [{{name: wherry, cluster: {{server: '{server}'}}}}]")
-    follow(config, ACCESS)
+    update_admin_access(config, ACCESS)
     assert (config.get("clusters", "wherry") or {})["server"] == then
 
 

@@ -13,9 +13,14 @@ from wherry.machine import lock
 from wherry.machine.data_directory import is_ours
 from wherry.machine.install import paths
 from wherry.machine.install.record import Record, format_record
-from wherry.machine.life_cycle import STAGES, Stage, begin, refuse_unusable, stage_of
-from wherry.machine.settings.files import adopt, effective, move, set_flags
-from wherry.machine.settings.flags import read
+from wherry.machine.life_cycle import STAGES, Stage, begin_stage, refuse_unusable, stage_of
+from wherry.machine.settings.files import (
+    adopt_machine_yaml,
+    effective_flags,
+    merge_machine_yaml,
+    set_flags,
+)
+from wherry.machine.settings.flags import read_settings_file
 from wherry.machine.settings.last_start import last_settings
 
 
@@ -44,11 +49,11 @@ def test_a_directory_goes_through_the_stages(tmp_path):
     (tmp_path / "pki").mkdir()
     assert stage_of(tmp_path) is Stage.MANUAL
     for stage in (Stage.RESTORED, Stage.RECOVERING):
-        begin(tmp_path, stage)
+        begin_stage(tmp_path, stage)
         assert stage_of(tmp_path) is stage
         refuse_unusable(tmp_path)
     for stage, command in ((Stage.RESTORING, "restore"), (Stage.JOINING, "join")):
-        begin(tmp_path, stage)
+        begin_stage(tmp_path, stage)
         with pytest.raises(ConfigError, match=f"'wherry {command}' did not finish"):
             refuse_unusable(tmp_path)
 
@@ -69,11 +74,14 @@ kube-apiserver-arg: [encryption-provider-config=/copy.yaml]
 
 def test_the_flags_of_a_restore_win_whoever_takes_the_lock_afterwards(installed):
     (installed / "machine.yaml").write_text(RESTORED)
-    begin(installed, Stage.RESTORED)
-    with lock.locked(installed, "wherry up"):
-        planned = move(read(paths.SETTINGS), installed).flags
-    assert "drop kube-apiserver-arg encryption-provider-config=/lost.yaml" in adopt(installed)[0]
-    found = effective({}, paths.SETTINGS)
+    begin_stage(installed, Stage.RESTORED)
+    with lock.lock_data_directory(installed, "wherry up"):
+        planned = merge_machine_yaml(read_settings_file(paths.SETTINGS), installed).flags
+    assert (
+        "drop kube-apiserver-arg encryption-provider-config=/lost.yaml"
+        in adopt_machine_yaml(installed)[0]
+    )
+    found = effective_flags({}, paths.SETTINGS)
     assert found == planned
     assert found["kube-apiserver-arg"] == ["v=1", "encryption-provider-config=/copy.yaml"]
     assert (found["name"], found["address"], "nodes" in found) == ("m1", "auto", False)
@@ -84,10 +92,10 @@ def test_the_flags_of_a_restore_win_whoever_takes_the_lock_afterwards(installed)
 def test_a_join_edits_the_installations_file_and_leaves_the_identity(installed):
     identity = {"role": ["master"], "runtime": "cri", "name": "m2", "address": "10.0.0.2"}
     (installed / "machine.yaml").write_text(yaml.safe_dump({**identity, "enable": ["mesh"]}))
-    adopt(installed)
+    adopt_machine_yaml(installed)
     set_flags(installed, {"proxy-mode": "nftables"})
-    assert read(installed / "machine.yaml") == identity
-    found = read(paths.SETTINGS)
+    assert read_settings_file(installed / "machine.yaml") == identity
+    found = read_settings_file(paths.SETTINGS)
     assert (found["enable"], found["proxy-mode"]) == (["mesh"], "nftables")
 
 
@@ -115,5 +123,5 @@ def test_status_names_a_settings_file_that_keeps_the_service_down(installed, lin
 
 def test_a_value_that_the_command_line_gives_is_not_called_lost(installed, caplog):
     (installed / "machine.yaml").write_text("enable: [mesh]")
-    assert effective({"enable": ["mesh"]}, paths.SETTINGS)["enable"] == ["mesh"]
+    assert effective_flags({"enable": ["mesh"]}, paths.SETTINGS)["enable"] == ["mesh"]
     assert not caplog.text

@@ -7,7 +7,7 @@ import pytest
 from support.lives.model import KEY, UNKNOWN, Fact, Kind, StepBack, allowed_values, parse_plan
 from support.lives.owner import Step, ViolationError
 from support.lives.search import Life, shrink
-from wherry.machine.step_back.plan import Consequence, Effect, Plan, Topic
+from wherry.machine.step_back.plan import Consequence, PlanEffect, PlanTopic, StepBackPlan
 from wherry.machine.step_back.report import format_plan
 
 SECRET, BOB = Fact(Kind.SECRET, "s1"), Fact(Kind.USER_TOKEN, "bob-1")
@@ -16,8 +16,11 @@ SAVED = {BOB: "accepted", ADMIN: "accepted", KEY: "old"}
 
 
 def test_model_reads_the_printed_plan():
-    plan = Plan(
-        (Consequence(Effect.UNKNOWN, Topic.PRESENT), Consequence(Effect.LOST, Topic.USER, "bob"))
+    plan = StepBackPlan(
+        (
+            Consequence(PlanEffect.UNKNOWN, PlanTopic.PRESENT),
+            Consequence(PlanEffect.LOST, PlanTopic.USER, "bob"),
+        )
     )
     assert parse_plan("\n".join([*format_plan(plan), "done"])) == {UNKNOWN, "lost: user bob"}
 

@@ -3,16 +3,16 @@
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.machine.join.master_files import CLUSTER, REQUIRED, seal, unseal
+from wherry.machine.join.master_files import CLUSTER, REQUIRED, decrypt_files, encrypt_files
 
 FILES = {name: name.encode() for name in (*REQUIRED, CLUSTER)}
 KEY, NONCE = bytes(range(32)), bytes(12)
 
 
 def test_what_was_sealed_is_opened_by_its_token() -> None:
-    sealed = seal(FILES, KEY, NONCE, "abcdef")
+    sealed = encrypt_files(FILES, KEY, NONCE, "abcdef")
     assert sealed.isascii(), "the API servers read all fields of a bootstrap token as text"
-    assert unseal(sealed, KEY, "abcdef") == FILES
+    assert decrypt_files(sealed, KEY, "abcdef") == FILES
     assert all(content not in sealed for content in FILES.values())
 
 
@@ -21,19 +21,19 @@ def test_what_was_sealed_is_opened_by_its_token() -> None:
 )
 def test_another_token_opens_nothing(key: bytes, token_id: str) -> None:
     with pytest.raises(ConfigError, match="does not decrypt the masters' keys"):
-        unseal(seal(FILES, KEY, NONCE, "abcdef"), key, token_id)
+        decrypt_files(encrypt_files(FILES, KEY, NONCE, "abcdef"), key, token_id)
 
 
 def test_damage_is_refused() -> None:
-    sealed = seal(FILES, KEY, NONCE, "abcdef")
+    sealed = encrypt_files(FILES, KEY, NONCE, "abcdef")
     for damaged in (b"", b"?", sealed[:-8], sealed[:20] + b"AAAA" + sealed[24:]):
         with pytest.raises(ConfigError, match="does not decrypt"):
-            unseal(damaged, KEY, "abcdef")
+            decrypt_files(damaged, KEY, "abcdef")
 
 
 def test_files_that_are_missing_or_strange() -> None:
     some = {name: data for name, data in FILES.items() if name != "pki/sa.key"}
     with pytest.raises(ConfigError, match=r"pki/sa\.key is missing"):
-        unseal(seal(some, KEY, NONCE, "a"), KEY, "a")
+        decrypt_files(encrypt_files(some, KEY, NONCE, "a"), KEY, "a")
     more = {**FILES, "../../etc/passwd": b"x"}
-    assert unseal(seal(more, KEY, NONCE, "a"), KEY, "a") == FILES
+    assert decrypt_files(encrypt_files(more, KEY, NONCE, "a"), KEY, "a") == FILES

@@ -8,15 +8,15 @@ import pytest
 
 from support import virtual_loop
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.masters.member import Member
+from wherry.machine.masters.member import StoreMembership
 from wherry.machine.masters.membership import (
-    Standing,
+    MemberStatus,
     StartingMasters,
     known_masters,
     masters_of,
-    next_step,
+    next_membership_change,
     why_not_join,
     why_unhealthy,
 )
@@ -33,7 +33,7 @@ from wherry.store.members.membership import (
     UpdateMember,
 )
 
-M1, M2, M3 = (Host(f"m{n}", f"10.0.0.{n}") for n in (1, 2, 3))
+M1, M2, M3 = (ClusterHost(f"m{n}", f"10.0.0.{n}") for n in (1, 2, 3))
 ONE, TWO, THREE = (MemberInfo(n, f"m{n}", f"10.0.0.{n}:2380") for n in (1, 2, 3))
 LEARNER = MemberInfo(2, "m2", "10.0.0.2:2380", learner=True)
 
@@ -51,15 +51,15 @@ LEARNER = MemberInfo(2, "m2", "10.0.0.2:2380", learner=True)
             [M1, M2], [M1, M3], StartingMasters((M1, M3), joins=True), id="one was replaced"
         ),
         pytest.param(
-            [Host("m1", "10.0.0.9")],
+            [ClusterHost("m1", "10.0.0.9")],
             [M1, M2],
-            StartingMasters((Host("m1", "10.0.0.9"), M2), joins=True),
+            StartingMasters((ClusterHost("m1", "10.0.0.9"), M2), joins=True),
             id="the command line has the newer address",
         ),
     ],
 )
 def test_known_masters(
-    given: list[Host], remembered: list[Host], expected: StartingMasters
+    given: list[ClusterHost], remembered: list[ClusterHost], expected: StartingMasters
 ) -> None:
     assert known_masters(given, remembered) == expected
 
@@ -68,21 +68,21 @@ def test_known_masters(
     ("members", "new_disk", "expected"),
     [
         ([ONE], True, AddMember("m2", "10.0.0.2:2380", learner=True)),
-        ([ONE], False, Standing.REMOVED),
+        ([ONE], False, MemberStatus.REMOVED),
         ([ONE, LEARNER], True, PromoteMember(2)),
         ([ONE, LEARNER], False, PromoteMember(2)),
-        ([ONE, TWO], True, Standing.VOTER),
-        ([ONE, MemberInfo(2, "", "10.0.0.2:2380")], True, Standing.VOTER),
+        ([ONE, TWO], True, MemberStatus.VOTER),
+        ([ONE, MemberInfo(2, "", "10.0.0.2:2380")], True, MemberStatus.VOTER),
     ],
 )
 def test_the_way_to_a_voter(members: list[MemberInfo], new_disk: bool, expected: object) -> None:
-    assert next_step(members, M2, 2380, new_disk=new_disk) == expected
+    assert next_membership_change(members, M2, 2380, new_disk=new_disk) == expected
 
 
 def test_members_are_masters_once_they_have_started() -> None:
     unstarted = MemberInfo(4, "", "10.0.0.4:2380")
     six = MemberInfo(6, "m0", "[fd00::6]:2380")
-    assert masters_of([TWO, ONE, unstarted, six]) == (Host("m0", "fd00::6"), M1, M2)
+    assert masters_of([TWO, ONE, unstarted, six]) == (ClusterHost("m0", "fd00::6"), M1, M2)
 
 
 @pytest.mark.parametrize(
@@ -90,11 +90,11 @@ def test_members_are_masters_once_they_have_started() -> None:
     [
         (M3, ""),
         (M2, ""),  # its disk is new
-        (Host("m2", "10.0.0.3"), "m2 is a master already, at 10.0.0.2"),
-        (Host("m3", "10.0.0.2"), "10.0.0.2 is the address of master m2"),
+        (ClusterHost("m2", "10.0.0.3"), "m2 is a master already, at 10.0.0.2"),
+        (ClusterHost("m3", "10.0.0.2"), "10.0.0.2 is the address of master m2"),
     ],
 )
-def test_names_and_addresses_of_masters_are_taken(host: Host, said: str) -> None:
+def test_names_and_addresses_of_masters_are_taken(host: ClusterHost, said: str) -> None:
     assert why_not_join([ONE, TWO], host)[: len(said)] == said
     assert bool(why_not_join([ONE, TWO], host)) == bool(said)
 
@@ -107,7 +107,12 @@ def test_names_and_addresses_of_masters_are_taken(host: Host, said: str) -> None
         ([ONE, TWO], {"m1"}, M3, "the masters have no quorum: 1 of 2 answer, not m2 (10.0.0.2)"),
         ([ONE, TWO], {"m1"}, M2, "the masters have no quorum: 1 of 2 answer"),
         ([ONE, TWO, THREE], {"m1", "m3"}, M2, ""),  # its own disk is the one that was lost
-        ([ONE, TWO, THREE], {"m1", "m3"}, Host("m4", "10.0.0.4"), "m2 (10.0.0.2) does not answer"),
+        (
+            [ONE, TWO, THREE],
+            {"m1", "m3"},
+            ClusterHost("m4", "10.0.0.4"),
+            "m2 (10.0.0.2) does not answer",
+        ),
         ([ONE, LEARNER], {"m1"}, M3, "m2 (10.0.0.2) does not answer"),
         ([ONE, LEARNER], {"m1", "m2"}, M3, ""),
         ([ONE, LEARNER], {"m1"}, M2, ""),
@@ -115,7 +120,7 @@ def test_names_and_addresses_of_masters_are_taken(host: Host, said: str) -> None
     ],
 )
 def test_all_masters_must_be_up(
-    members: list[MemberInfo], answering: set[str], host: Host, said: str
+    members: list[MemberInfo], answering: set[str], host: ClusterHost, said: str
 ) -> None:
     assert why_unhealthy(members, answering, host)[: len(said)] == said
     assert bool(why_unhealthy(members, answering, host)) == bool(said)
@@ -170,8 +175,10 @@ class Cluster:
         pass
 
 
-def member(cluster: Cluster, told: list[Sequence[Host]], *, new_disk: bool = True) -> Member:
-    return Member(
+def member(
+    cluster: Cluster, told: list[Sequence[ClusterHost]], *, new_disk: bool = True
+) -> StoreMembership:
+    return StoreMembership(
         M2,
         2380,
         (M1,),
@@ -184,7 +191,7 @@ def member(cluster: Cluster, told: list[Sequence[Host]], *, new_disk: bool = Tru
 
 def test_a_machine_becomes_a_learner_then_a_voter_and_hears_of_others() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE), list[Sequence[Host]]()
+        cluster, told = Cluster(ONE), list[Sequence[ClusterHost]]()
         cluster.refusals = [UNHEALTHY, None, NOT_IN_SYNC, NOT_IN_SYNC]
         task = asyncio.ensure_future(member(cluster, told).run())
         await asyncio.sleep(60)
@@ -206,7 +213,7 @@ def test_a_machine_becomes_a_learner_then_a_voter_and_hears_of_others() -> None:
 def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
     async def main() -> None:
         cluster, ready = Cluster(ONE), asyncio.Event()
-        own = Member(
+        own = StoreMembership(
             M2,
             2380,
             (M1,),
@@ -216,7 +223,10 @@ def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
             rng=Random(1),
             ready=ready.wait,
         )
-        task, voter = asyncio.ensure_future(own.run()), asyncio.ensure_future(own.voter())
+        task, voter = (
+            asyncio.ensure_future(own.run()),
+            asyncio.ensure_future(own.wait_until_listed()),
+        )
         await asyncio.sleep(600)
         assert (cluster.shown, voter.done()) == ([ONE, LEARNER], False)
         ready.set()
@@ -238,7 +248,7 @@ def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
         assert "m3 (10.0.0.3) is still a learner" in str(own.problem)
         assert "wherry store member remove ab " in str(own.problem)
         cluster.refusals.clear()
-        await own.voter()
+        await own.wait_until_listed()
         assert own.problem is None
         task.cancel()
         await asyncio.wait([task])
@@ -248,7 +258,7 @@ def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
 
 def test_a_lone_member_that_is_about_to_be_stopped_removes_nobody() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE, TWO), list[Sequence[Host]]()
+        cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
         cluster.shown = [ONE]  # m1 was rolled back, and the store of m2 is still starting
         task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
         await asyncio.sleep(15)
@@ -261,7 +271,7 @@ def test_a_lone_member_that_is_about_to_be_stopped_removes_nobody() -> None:
 
 def test_who_was_removed_is_told_but_not_for_a_moment_without_a_place() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE, TWO), list[Sequence[Host]]()
+        cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
         task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
         await asyncio.sleep(10)
         cluster.shown = [ONE]

@@ -5,11 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from wherry.machine.layout import Host
-from wherry.machine.plan import PORTS, Machine, listeners, plan, ports_from
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import (
+    PORTS,
+    MachineConfig,
+    plan_processes,
+    ports_from,
+    required_listen_ports,
+)
 
-ONE, TWO = Host("m1", "10.0.0.1"), Host("m2", "10.0.0.2")
-MASTER = Machine(
+ONE, TWO = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "10.0.0.2")
+MASTER = MachineConfig(
     host=ONE,
     directory=Path("/d"),
     ports=dict(PORTS),
@@ -34,12 +40,12 @@ MASTERS = ["store", "apiserver", "scheduler", "controller-manager"]
         ),
     ],
 )
-def test_processes(machine: Machine, names: list[str]) -> None:
-    assert [p.name for p in plan(machine)] == names
+def test_processes(machine: MachineConfig, names: list[str]) -> None:
+    assert [p.name for p in plan_processes(machine)] == names
 
 
-def flags(machine: Machine, name: str) -> list[str]:
-    return list(next(p for p in plan(machine) if p.name == name).arguments)
+def flags(machine: MachineConfig, name: str) -> list[str]:
+    return list(next(p for p in plan_processes(machine) if p.name == name).arguments)
 
 
 def values(arguments: list[str], flag: str) -> list[str]:
@@ -55,7 +61,7 @@ def test_the_proxy_gets_the_flags_of_the_user() -> None:
 
 def test_a_client_follows_a_list_that_begins_with_the_master_beside_it() -> None:
     assert values(flags(MASTER, "scheduler"), "--apiserver") == ["file:///d/apiservers"]
-    assert MASTER.doors == ["10.0.0.1:6444", "10.0.0.2:6444"]
+    assert MASTER.grpc_endpoints == ["10.0.0.1:6444", "10.0.0.2:6444"]
 
 
 def test_a_new_disk_of_a_master_that_joined_begins_no_cluster() -> None:
@@ -72,7 +78,7 @@ def test_the_apiserver_falls_back_to_the_other_stores() -> None:
     assert values(flags(MASTER, "apiserver"), "--store") == [
         "unix:///d/store.sock,file:///d/stores"
     ]
-    assert MASTER.other_stores == ["10.0.0.2:2381"]
+    assert MASTER.other_store_endpoints == ["10.0.0.2:2381"]
     ephemeral = replace(MASTER, ephemeral=True)
     assert values(flags(ephemeral, "apiserver"), "--store") == ["memory://"]
 
@@ -84,18 +90,20 @@ def test_no_two_ports_are_equal() -> None:
 
 def test_a_node_listens_on_its_own_ports_only() -> None:
     node = replace(MASTER, roles=frozenset({"node"}), runtime="cri")
-    names = {name for name, _, _ in listeners(node)}
+    names = {name for name, _, _ in required_listen_ports(node)}
     assert names == {"agent", "agent-health", "overlay-health", "proxy-health", "dns-health"}
-    assert ("secure", "10.0.0.1", 6443) in listeners(MASTER)
-    assert ("scheduler-health", "127.0.0.1", 10259) in listeners(MASTER)
-    assert "peer" not in {name for name, _, _ in listeners(replace(MASTER, ephemeral=True))}
+    assert ("secure", "10.0.0.1", 6443) in required_listen_ports(MASTER)
+    assert ("scheduler-health", "127.0.0.1", 10259) in required_listen_ports(MASTER)
+    assert "peer" not in {
+        name for name, _, _ in required_listen_ports(replace(MASTER, ephemeral=True))
+    }
 
 
 def test_a_machine_that_joined_asks_where_it_was_told() -> None:
     joined = replace(
         MASTER, roles=frozenset({"node"}), runtime="cri", apiservers=("10.0.0.9:7444",)
     )
-    assert joined.doors == ["10.0.0.9:7444"]
+    assert joined.grpc_endpoints == ["10.0.0.9:7444"]
     assert joined.is_worker
     hollow = replace(joined, runtime="hollow")
     assert values(flags(hollow, "agent"), "--cert-file") == ["/d/pki/agent-m1.crt"]
@@ -113,10 +121,12 @@ def test_only_where_the_authoritys_key_is_certificates_are_signed() -> None:
 BOTH = replace(MASTER, roles=frozenset({"master", "node"}), runtime="cri")
 
 
-@pytest.mark.parametrize("name", [each.name for each in plan(BOTH)])
+@pytest.mark.parametrize("name", [each.name for each in plan_processes(BOTH)])
 def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
     machine = replace(BOTH, arguments={name: ("--log-level=debug",)})
-    assert [each.name for each in plan(machine) if "--log-level=debug" in each.arguments] == [name]
+    assert [
+        each.name for each in plan_processes(machine) if "--log-level=debug" in each.arguments
+    ] == [name]
     assert flags(machine, name)[-3] == "--log-level=debug"  # the health port is the supervisor's
 
 
@@ -133,7 +143,9 @@ def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
 )  # fmt: skip
 def test_a_disabled_part(part: str, process: str, gained: set[str], lost: set[str]) -> None:
     machine = replace(BOTH, disabled=(part,))
-    assert [p.name for p in plan(machine)] == [p.name for p in plan(BOTH) if p.name != part]
+    assert [p.name for p in plan_processes(machine)] == [
+        p.name for p in plan_processes(BOTH) if p.name != part
+    ]
     before, after = set(flags(BOTH, process)), set(flags(machine, process))
     assert (after - before, before - after) == (gained, lost)
 

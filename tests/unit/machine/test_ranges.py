@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
-from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.preflight import check_ranges
-from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, Ranges
+from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, ClusterRanges
 
-DUAL = Ranges(f"{CLUSTER_CIDR},fd00:1::/56", f"{SERVICE_CIDR},fd00:2::/112")
-HOST = Host("m1", "192.0.2.1")
+DUAL = ClusterRanges(f"{CLUSTER_CIDR},fd00:1::/56", f"{SERVICE_CIDR},fd00:2::/112")
+HOST = ClusterHost("m1", "192.0.2.1")
 
 
-def machine(directory: Path, ranges: Ranges) -> Machine:
-    return Machine(
+def machine(directory: Path, ranges: ClusterRanges) -> MachineConfig:
+    return MachineConfig(
         HOST,
         directory,
         dict(PORTS),
@@ -41,12 +41,12 @@ def machine(directory: Path, ranges: Ranges) -> Machine:
 )
 def test_ranges_that_cannot_work_are_refused(pods: str, services: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
-        Ranges.parse(pods, services)
+        ClusterRanges.parse(pods, services)
 
 
 def test_both_families_reach_every_process_that_needs_them() -> None:
-    ranges = Ranges.parse(f"{CLUSTER_CIDR}, FD00:1:0::/56", DUAL.services)
-    lines = {p.name: " ".join(p.arguments) for p in plan(machine(Path("/d"), ranges))}
+    ranges = ClusterRanges.parse(f"{CLUSTER_CIDR}, FD00:1:0::/56", DUAL.services)
+    lines = {p.name: " ".join(p.arguments) for p in plan_processes(machine(Path("/d"), ranges))}
     assert f"-ip-range {DUAL.services} --cluster-cidr {DUAL.pods} " in lines["apiserver"]
     assert f"--cluster-cidr {DUAL.pods} --service-cidr {DUAL.services} " in lines["proxy"]
     assert "--node-ip 192.0.2.1,2001:db8::1 " in lines["agent"]
@@ -54,7 +54,7 @@ def test_both_families_reach_every_process_that_needs_them() -> None:
 
 
 def test_dns_follows_the_service_range_and_still_answers_older_pods() -> None:
-    planned = plan(machine(Path("/d"), Ranges(services="172.20.0.0/16")))
+    planned = plan_processes(machine(Path("/d"), ClusterRanges(services="172.20.0.0/16")))
     flags = {p.name: [a for a in p.arguments if a.endswith(".0.10")] for p in planned}
     assert flags["agent"] == ["--cluster-dns=172.20.0.10"]
     assert flags["proxy"] == ["--cluster-dns=172.20.0.10", "--cluster-dns=10.96.0.10"]
@@ -65,4 +65,4 @@ def test_a_master_keeps_its_families(tmp_path: Path) -> None:
     write_masters(tmp_path, ClusterFile((HOST,), DUAL.flags))
     check_ranges(machine(tmp_path, DUAL))
     with pytest.raises(ConfigError, match=f"start 'wherry up' with --cluster-cidr={DUAL.pods}"):
-        check_ranges(machine(tmp_path, Ranges()))
+        check_ranges(machine(tmp_path, ClusterRanges()))

@@ -15,20 +15,22 @@ from wherry.machine.backup import contents
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.data_directory import ARCHIVE_FOLDER
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.install.facts import Facts, Software, Wanted
-from wherry.machine.layout import Host
-from wherry.machine.recovery.file import Recovery, parse_location, shown
-from wherry.machine.recovery.master import needs_store
-from wherry.machine.recovery.nightly import archive
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.install.facts import DesiredInstallation, MachineFacts, SoftwareEnvironment
+from wherry.machine.layout import ClusterHost
+from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
+from wherry.machine.recovery.master import needs_store_restore
+from wherry.machine.recovery.nightly import send_master_archive
 
-HOST = Host("m", "127.0.0.1")
-RECOVERY = Recovery(cluster="c", location="/mnt/nas", masters_password="m", volumes_password="v")
+HOST = ClusterHost("m", "127.0.0.1")
+RECOVERY = RecoveryFile(
+    cluster="c", location="/mnt/nas", masters_password="m", volumes_password="v"
+)
 
 
 @pytest.fixture
 def master(tmp_path):
-    initialise(Cluster(tmp_path, (HOST,), (HOST,)), now_s=1_800_000_000)
+    initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=1_800_000_000)
     write_member(tmp_path / "store", count=9, snapshot_at=5)
     start = contents.LastStart({"name": "m", "address": HOST.address}, str(tmp_path), "/")
     (tmp_path / contents.LAST_START).write_bytes(msgspec.json.encode(start))
@@ -47,9 +49,9 @@ async def refuse(_file):
 
 def test_status_learns_only_of_an_archive_that_was_sent(master):
     with pytest.raises(UnavailableError):
-        asyncio.run(archive(master, SystemClock(), refuse))
+        asyncio.run(send_master_archive(master, SystemClock(), refuse))
     assert (read_last_backup(master), (master / ARCHIVE_FOLDER).exists()) == (None, False)
-    asyncio.run(archive(master, SystemClock(), take))
+    asyncio.run(send_master_archive(master, SystemClock(), take))
     assert read_last_backup(master).file == "elsewhere"
     assert not (master / ARCHIVE_FOLDER).exists()
 
@@ -57,7 +59,7 @@ def test_status_learns_only_of_an_archive_that_was_sent(master):
 def test_the_owners_archives_stay(master):
     (master / "archive").mkdir()
     (master / "archive/wherry.tar").write_text("the owner's")
-    asyncio.run(archive(master, SystemClock(), take))
+    asyncio.run(send_master_archive(master, SystemClock(), take))
     assert (master / "archive/wherry.tar").read_text() == "the owner's"
 
 
@@ -66,16 +68,16 @@ def test_a_linked_folder_is_not_emptied(master, tmp_path_factory):
     (own / "photo").touch()
     (master / ARCHIVE_FOLDER).symlink_to(own)
     with pytest.raises(ConfigError, match="is a link"):
-        asyncio.run(archive(master, SystemClock(), take))
+        asyncio.run(send_master_archive(master, SystemClock(), take))
     assert (own / "photo").exists()
     (master / ARCHIVE_FOLDER).unlink()
-    asyncio.run(archive(master, SystemClock(), take))
+    asyncio.run(send_master_archive(master, SystemClock(), take))
 
 
 def test_an_archive_that_cannot_bring_the_cluster_back_is_no_success(master):
     (master / "pki/ca.key").unlink()
     with pytest.raises(ConfigError, match=r"is saved, but .*ca\.key is not here"):
-        asyncio.run(archive(master, SystemClock(), take))
+        asyncio.run(send_master_archive(master, SystemClock(), take))
     assert read_last_backup(master) is None
 
 
@@ -83,18 +85,20 @@ def test_a_store_is_restored_once_and_over_no_other_cluster(master):
     for marker in ("", "another"):
         (master / "recovery.unfinished").write_text(marker)
         with pytest.raises(ConfigError, match="needs an empty machine"):
-            needs_store(RECOVERY, master)
+            needs_store_restore(RECOVERY, master)
     (master / "recovery.unfinished").write_text(RECOVERY.cluster)
-    assert not needs_store(RECOVERY, master)
+    assert not needs_store_restore(RECOVERY, master)
     (master / "restore.unfinished").touch()
-    assert needs_store(RECOVERY, master)
+    assert needs_store_restore(RECOVERY, master)
 
 
 def test_a_master_gets_restic_only_with_the_add_on(tmp_path):
-    facts = Facts(software=Software(directory=tmp_path, python="python3"), now=0)
-    wanted = Wanted(settings=None, data_dir=tmp_path, address="", master=True, node=None)
-    assert "restic" not in facts.lacks(wanted)
-    assert "restic" in facts.lacks(replace(wanted, addons=("helm", "backup")))
+    facts = MachineFacts(software=SoftwareEnvironment(directory=tmp_path, python="python3"), now=0)
+    wanted = DesiredInstallation(
+        settings=None, data_dir=tmp_path, address="", master=True, node=None
+    )
+    assert "restic" not in facts.missing_programs(wanted)
+    assert "restic" in facts.missing_programs(replace(wanted, addons=("helm", "backup")))
 
 
 @pytest.mark.parametrize("location", ["backups", "/", "s3:https://host", "sftp:-oX=y:/a", "b2:a"])
@@ -104,8 +108,8 @@ def test_what_is_no_location(location):
 
 
 def test_a_password_in_a_url_is_not_shown():
-    assert shown("rest:https://me:a@b:c@nas:8000/x") == "rest:https://me:***@nas:8000/x"
-    assert shown("s3:http://nas:9000/x") == "s3:http://nas:9000/x"
+    assert redact_location("rest:https://me:a@b:c@nas:8000/x") == "rest:https://me:***@nas:8000/x"
+    assert redact_location("s3:http://nas:9000/x") == "s3:http://nas:9000/x"
 
 
 @pytest.mark.parametrize("flags", [["--keep-nodes"], ["--force"]])

@@ -13,9 +13,9 @@ from wherry.api.errors import ConfigError
 from wherry.api.volumes.backup import POD_LABEL
 from wherry.api.volumes.rehearsal import MARKER, NAMESPACES
 from wherry.machine.install import packages
-from wherry.machine.recovery.file import Recovery
-from wherry.machine.recovery.master import needs_store
-from wherry.machine.recovery.rehearsal import isolated
+from wherry.machine.recovery.file import RecoveryFile
+from wherry.machine.recovery.master import needs_store_restore
+from wherry.machine.recovery.rehearsal import rehearsal_flags
 
 
 def test_no_flag_leads_to_the_living_cluster() -> None:
@@ -29,7 +29,7 @@ def test_no_flag_leads_to_the_living_cluster() -> None:
         "store-arg": ["snapshot-dir=/mnt/share"],
         "cluster-cidr": "10.1.0.0/16",
     }
-    assert isolated(saved) == {
+    assert rehearsal_flags(saved) == {
         "enable": ["backup", "ingress"],
         "kube-apiserver-arg": ["v=2"],
         "cluster-cidr": "10.1.0.0/16",
@@ -59,14 +59,14 @@ def test_pods_start_only_when_asked_for(namespace, labels, asked, starts) -> Non
 
 @pytest.mark.parametrize("began", [True, False])
 def test_an_interrupted_restore_does_not_change_its_kind(tmp_path, began: bool) -> None:
-    recovery = Recovery(cluster="c", location="/l", masters_password="", volumes_password="")
+    recovery = RecoveryFile(cluster="c", location="/l", masters_password="", volumes_password="")
     (tmp_path / "recovery.unfinished").write_text("c")
     (tmp_path / "store").mkdir()
     if began:
         (tmp_path / MARKER).touch()
-    assert not needs_store(recovery, tmp_path, rehearse=began)
+    assert not needs_store_restore(recovery, tmp_path, rehearse=began)
     with pytest.raises(ConfigError, match="--rehearse"):
-        needs_store(recovery, tmp_path, rehearse=not began)
+        needs_store_restore(recovery, tmp_path, rehearse=not began)
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,9 @@ def test_an_interrupted_restore_does_not_change_its_kind(tmp_path, began: bool) 
 )
 def test_what_add_ons_need_is_installed_or_named(system, manager, installed, told) -> None:
     roles = {"master": True, "node": False, "own_runtime": False, "pip": False}
-    lacks = packages.lacking((), **roles, addons=("acme", "backup", "helm"))
+    lacks = packages.missing_programs((), **roles, addons=("acme", "backup", "helm"))
     assert (packages.packages_of(lacks, system, manager) if manager else ()) == installed
-    assert [line.split()[0] for line in packages.by_hand(lacks, system, manager)] == told
-    assert packages.essential(lacks) == []
+    assert [
+        line.split()[0] for line in packages.manual_install_hints(lacks, system, manager)
+    ] == told
+    assert packages.essential_programs(lacks) == []

@@ -3,12 +3,12 @@
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.volumes.backup import NAMESPACE, VOLUMES_SECRET
-from wherry.machine.recovery.file import Recovery
+from wherry.machine.recovery.file import RecoveryFile
 from wherry.machine.recovery.secret import read_secret, write_secrets
 
 
-def at(location: str, access: dict[str, str]) -> Recovery:
-    return Recovery(
+def at(location: str, access: dict[str, str]) -> RecoveryFile:
+    return RecoveryFile(
         cluster="c", location=location, masters_password="m", volumes_password="v", access=access
     )
 
@@ -21,6 +21,6 @@ def test_the_schedule_stays_and_the_credentials_of_the_old_location_go() -> None
         await write_secrets(w.api, old, {"keep-daily": "7", "keep-weekly": "4"})
         await write_secrets(w.api, new, {"keep-daily": "3"})
         schedule = {"keep-daily": b"3", "keep-weekly": b"4"}
-        assert await read_secret(w.api, VOLUMES_SECRET) == new.volumes | schedule
+        assert await read_secret(w.api, VOLUMES_SECRET) == new.volumes_secret_data | schedule
 
     in_world(story)

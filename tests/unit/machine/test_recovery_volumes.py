@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from support.objects.claims import Manifest, volume
-from wherry.addons.backup.views import World
+from wherry.addons.backup.views import BackupClusterView
 from wherry.api.objects import Node, ObjectMeta
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.backup import USED_ON
@@ -26,4 +26,9 @@ NOT_N1 = {"required": {"nodeSelectorTerms": [{"matchExpressions": [RULE]}]}}
 )
 def test_the_node_of_a_volume(manifest: Manifest, node: str) -> None:
     nodes = {n: Node(metadata=ObjectMeta(name=n, labels={HOSTNAME: n})) for n in ("n1", "n2")}
-    assert World({}, {}, nodes, {}, {}).node(msgspec.convert(manifest[1], PersistentVolume)) == node
+    assert (
+        BackupClusterView({}, {}, nodes, {}, {}).node_with_files(
+            msgspec.convert(manifest[1], PersistentVolume)
+        )
+        == node
+    )

@@ -7,25 +7,32 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.machine import addons
-from wherry.machine.remedy import Manager, Restart, Service, SetFlags, Start, Stop
-from wherry.machine.settings.flags import build, parse
-from wherry.machine.settings.values import merge
+from wherry.machine.remedy import (
+    MachineService,
+    RestartMachine,
+    SetFlags,
+    StartedBy,
+    StartMachine,
+    StopMachine,
+)
+from wherry.machine.settings.flags import build_settings, parse_up_arguments
+from wherry.machine.settings.values import merge_given_flags
 
 
 @pytest.mark.parametrize(
     ("remedy", "manager", "words"),
     [
-        (Restart, Manager.OWNER, "restart 'wherry up' on m2"),
-        (Restart, Manager.SYSTEMD, "run 'sudo systemctl restart wherry' on m2"),
-        (Restart, Manager.INSTALLER, "run 'sudo wherry install' on m2"),
-        (Stop, Manager.OWNER, "stop 'wherry up' on m2"),
-        (Stop, Manager.SYSTEMD, "run 'sudo systemctl stop wherry' on m2"),
-        (Start, Manager.OWNER, "wherry up --data-dir '/my data'"),
-        (Start, Manager.SYSTEMD, "sudo wherry install"),
+        (RestartMachine, StartedBy.OWNER, "restart 'wherry up' on m2"),
+        (RestartMachine, StartedBy.SYSTEMD, "run 'sudo systemctl restart wherry' on m2"),
+        (RestartMachine, StartedBy.INSTALLER, "run 'sudo wherry install' on m2"),
+        (StopMachine, StartedBy.OWNER, "stop 'wherry up' on m2"),
+        (StopMachine, StartedBy.SYSTEMD, "run 'sudo systemctl stop wherry' on m2"),
+        (StartMachine, StartedBy.OWNER, "wherry up --data-dir '/my data'"),
+        (StartMachine, StartedBy.SYSTEMD, "sudo wherry install"),
     ],
 )
 def test_the_words_depend_on_who_starts_the_machine(remedy, manager, words):
-    assert str(remedy(Service(manager, "/my data", "m2"))) == words
+    assert str(remedy(MachineService(manager, "/my data", "m2"))) == words
 
 
 @pytest.mark.parametrize(
@@ -41,18 +48,30 @@ def test_the_words_depend_on_who_starts_the_machine(remedy, manager, words):
     ],
 )
 def test_the_installers_command_gives_the_wanted_value_and_changes_no_other(saved, flag, wanted):
-    kept = parse(saved.split())
-    remedy = SetFlags(Service(Manager.SYSTEMD), {flag: wanted}, build(kept).enabled)
+    kept = parse_up_arguments(saved.split())
+    remedy = SetFlags(
+        MachineService(StartedBy.SYSTEMD), {flag: wanted}, build_settings(kept).enabled_addons
+    )
     (typed,) = re.findall(r"'sudo wherry install (.*)'", str(remedy))
-    after = build(merge(kept, parse(shlex.split(typed)), addons.installed()))
+    after = build_settings(
+        merge_given_flags(kept, parse_up_arguments(shlex.split(typed)), addons.installed_addons())
+    )
 
     def shown(settings):
-        values = (",".join(settings.enabled), ",".join(settings.disable), settings.api_address)
+        values = (
+            ",".join(settings.enabled_addons),
+            ",".join(settings.disable),
+            settings.api_address,
+        )
         return dict(zip(("enable", "disable", "api-address"), values, strict=True))
 
-    assert shown(after) == shown(build(kept)) | {flag: wanted}
+    assert shown(after) == shown(build_settings(kept)) | {flag: wanted}
 
 
 def test_an_add_on_cannot_be_enabled_and_disabled_at_once():
     with pytest.raises(ConfigError, match="both name helm"):
-        merge({}, parse(["--enable=helm", "--disable=dns,helm"]), addons.installed())
+        merge_given_flags(
+            {},
+            parse_up_arguments(["--enable=helm", "--disable=dns,helm"]),
+            addons.installed_addons(),
+        )

@@ -10,14 +10,14 @@ from support import virtual_loop
 from support.pki.join_world import Client, Disk, JoinCluster, SwitchedOff
 from support.virtual_loop import VirtualClock
 from support.waiting import eventually
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.certificates.renewal import Renewal, due_s
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.renewal import CertificateRenewer, renewal_time_s
 from wherry.pki.certificates import issue
-from wherry.pki.node import NODES, node_pairs
-from wherry.pki.request import belongs, validity
+from wherry.pki.node import NODES, node_certificate_subjects
+from wherry.pki.request import matches_private_key, validity
 
 DAY_S = 86_400.0
-SUBJECTS = node_pairs("n1", "10.0.0.11")
+SUBJECTS = node_certificate_subjects("n1", "10.0.0.11")
 WHO = ("system:node:n1", [NODES])
 
 
@@ -29,8 +29,8 @@ def joined(cluster: JoinCluster, directory: Path) -> None:
         (directory / f"{name}.key").write_bytes(pair.key)
 
 
-def renewal(cluster: JoinCluster, pairs: Pairs, seed: int = 1) -> Renewal:
-    return Renewal(
+def renewal(cluster: JoinCluster, pairs: KeyPairFiles, seed: int = 1) -> CertificateRenewer:
+    return CertificateRenewer(
         pairs,
         SUBJECTS,
         Client(cluster, lambda: WHO),
@@ -46,7 +46,9 @@ def test_when_a_certificate_is_due(chance: float, part: float) -> None:
         cluster = JoinCluster(VirtualClock())
         now = cluster.clock.now()
         pair = issue(cluster.ca, SUBJECTS["dns"], now_s=now, days=10)
-        assert due_s(pair.certificate, chance) == pytest.approx(now + part * 10 * DAY_S, abs=1)
+        assert renewal_time_s(pair.certificate, chance) == pytest.approx(
+            now + part * 10 * DAY_S, abs=1
+        )
 
     virtual_loop.run(main())
 
@@ -54,13 +56,13 @@ def test_when_a_certificate_is_due(chance: float, part: float) -> None:
 def test_over_weeks_every_certificate_is_valid_and_renewed_once_a_life(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
-        pairs = Pairs(tmp_path)
+        pairs = KeyPairFiles(tmp_path)
         joined(cluster, tmp_path)
         task = asyncio.ensure_future(renewal(cluster, pairs).run())
         for _ in range(14 * 24):
             await asyncio.sleep(3600)
             for name in SUBJECTS:
-                assert belongs(pairs.read(name), pairs.read(name, "key"))
+                assert matches_private_key(pairs.read(name), pairs.read(name, "key"))
                 begin, end = validity(pairs.read(name))
                 assert begin < cluster.clock.now() < end - 0.05 * DAY_S
         task.cancel()
@@ -74,7 +76,7 @@ def test_over_weeks_every_certificate_is_valid_and_renewed_once_a_life(tmp_path:
 def test_masters_that_are_away_delay_it_and_the_old_one_stays(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
-        pairs = Pairs(tmp_path)
+        pairs = KeyPairFiles(tmp_path)
         joined(cluster, tmp_path)
         old = pairs.read("dns")
         cluster.away = range(1_000_000)
@@ -96,16 +98,19 @@ def test_switched_off_while_renewing_a_pair_that_works_is_there(tmp_path: Path) 
             cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
             joined(cluster, directory)
             disk = Disk(steps)
-            pairs = Pairs(directory, write=disk.write, rename=disk.rename)
+            pairs = KeyPairFiles(directory, write=disk.write, rename=disk.rename)
             cluster.clock.skew_s = 0.95 * DAY_S  # type: ignore[attr-defined]  # a VirtualClock
             try:
                 async with asyncio.timeout(60):
                     await renewal(cluster, pairs).run()
             except SwitchedOff:
-                again = Pairs(directory)
+                again = KeyPairFiles(directory)
                 for name in SUBJECTS:
-                    again.settle(name)
-                    assert belongs(again.read(name), again.read(name, "key")), (steps, name)
+                    again.finish_replacement(name)
+                    assert matches_private_key(again.read(name), again.read(name, "key")), (
+                        steps,
+                        name,
+                    )
                 with pytest.raises(TimeoutError):
                     async with asyncio.timeout(60):
                         await renewal(cluster, again).run()
@@ -121,7 +126,7 @@ def test_switched_off_while_renewing_a_pair_that_works_is_there(tmp_path: Path) 
 def test_a_certificate_for_another_key_is_not_installed(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
-        pairs = Pairs(tmp_path)
+        pairs = KeyPairFiles(tmp_path)
         joined(cluster, tmp_path)
         before = pairs.read("dns")
         pairs.install("dns", issue(cluster.ca, SUBJECTS["dns"], now_s=0).certificate)
@@ -137,8 +142,8 @@ def test_a_clock_that_is_far_ahead_does_not_flood_the_masters(tmp_path: Path) ->
         joined(cluster, tmp_path)
         ahead.skew_s = 0.95 * DAY_S
         api = Client(cluster, lambda: WHO)
-        keeping = Renewal(
-            Pairs(tmp_path), SUBJECTS, api, requester=WHO[0], clock=ahead, rng=Random(1)
+        keeping = CertificateRenewer(
+            KeyPairFiles(tmp_path), SUBJECTS, api, requester=WHO[0], clock=ahead, rng=Random(1)
         )
         task = asyncio.ensure_future(keeping.run())
         await asyncio.sleep(120)
@@ -155,7 +160,7 @@ def test_one_that_becomes_due_during_another_renewal_does_not_back_off(tmp_path:
         cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
         joined(cluster, tmp_path)
 
-        class Slow(Pairs):
+        class Slow(KeyPairFiles):
             def install(self, name, certificate):
                 super().install(name, certificate)
                 if name == last:

@@ -18,62 +18,62 @@ from wherry.apiserver.access.authentication.tokens import (
     TokenIssuer,
 )
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.init import Cluster, initialise
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import ca_fingerprint, parse_token
-from wherry.machine.layout import Host
-from wherry.machine.plan import PORTS, Machine
-from wherry.machine.rotation.files import RECORD, change_master, create_credential
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import PORTS, MachineConfig
+from wherry.machine.rotation.files import RECORD, apply_step_to_master, create_credential
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.processes import check_flags
-from wherry.machine.rotation.records import STATE, Records
+from wherry.machine.rotation.records import STATE, RotationRecords
 from wherry.machine.rotation.sealing import (
     create_private_key,
-    recipient_of,
     seal,
     sign,
     unseal,
-    verified,
+    verify_and_decode,
+    x25519_public_key,
 )
 from wherry.machine.rotation.steps import (
     STEPS,
-    Credential,
-    GiveTurn,
+    MasterReport,
+    NextMaster,
     NodeProgress,
-    Report,
-    State,
-    Step,
-    Wait,
+    RotatedCredential,
+    RotationState,
+    RotationStep,
+    RotationWait,
     next_for_masters,
     next_for_nodes,
-    nodes_in_turn,
+    nodes_allowed_to_act,
 )
-from wherry.machine.up.prepare import prepare
-from wherry.pki.bundle import entries, issued_by, subject_of
+from wherry.machine.up.prepare import prepare_machine
+from wherry.pki.bundle import issued_by, split_pem_bundle, subject_of
 from wherry.pki.certificates import create_ca
 from wherry.store.kv import Put
 from wherry.store.memory import MemoryStore
 
 NOW = SystemClock().now()
-HOST = Host("m1", "127.0.0.1")
+HOST = ClusterHost("m1", "127.0.0.1")
 MASTERS = ("a", "b", "c")
-TRUST = State(id="1", credential=Credential.CA, step=Step.TRUST)
+TRUST = RotationState(id="1", credential=RotatedCredential.CA, step=RotationStep.TRUST)
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    initialise(Cluster(tmp_path, (HOST,), (HOST,)), now_s=NOW)
+def machine(tmp_path: Path) -> MachineConfig:
+    initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=NOW)
     ports = dict.fromkeys(PORTS, 0)
-    return Machine(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
+    return MachineConfig(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
 
 
-def reports(*done: str, **problems: str) -> dict[str, Report]:
+def reports(*done: str, **problems: str) -> dict[str, MasterReport]:
     return {
-        name: Report(
+        name: MasterReport(
             id="1",
             name=name,
-            done=TRUST.mark if name in done else "1/prepare",
+            done=TRUST.completion_marker if name in done else "1/prepare",
             problem=problems.get(name, ""),
         )
         for name in MASTERS
@@ -83,9 +83,9 @@ def reports(*done: str, **problems: str) -> dict[str, Report]:
 @pytest.mark.parametrize(
     ("turn", "reported", "down", "expected"),
     [
-        ("", reports(), "", GiveTurn("a")),
-        ("a", reports("a"), "", GiveTurn("b")),
-        ("removed", reports("a"), "", GiveTurn("b")),
+        ("", reports(), "", NextMaster("a")),
+        ("a", reports("a"), "", NextMaster("b")),
+        ("removed", reports("a"), "", NextMaster("b")),
         ("c", reports("a", "b", "c"), "", None),
         ("b", reports("a"), "", "master b is running this step"),
         ("a", reports("a"), "c", "master c is down"),
@@ -94,20 +94,20 @@ def reports(*done: str, **problems: str) -> dict[str, Report]:
     ],
 )
 def test_masters_take_a_step_one_at_a_time_and_not_beside_a_dead_one(
-    turn: str, reported: dict[str, Report], down: str, expected: object
+    turn: str, reported: dict[str, MasterReport], down: str, expected: object
 ) -> None:
     action = next_for_masters(msgspec.structs.replace(TRUST, turn=turn), MASTERS, reported, {*down})
     if isinstance(expected, str):
-        assert isinstance(action, Wait)
+        assert isinstance(action, RotationWait)
         assert [reason[: len(expected)] for reason in action.reasons] == [expected]
     else:
         assert action == expected
 
 
 def test_a_master_of_an_earlier_release_holds_up_the_first_step() -> None:
-    state = State(id="1", credential=Credential.TOKEN)
+    state = RotationState(id="1", credential=RotatedCredential.TOKEN)
     action = next_for_masters(state, ["a", "b"], {"a": reports()["a"]}, ())
-    assert isinstance(action, Wait)
+    assert isinstance(action, RotationWait)
     [reason] = action.reasons
     assert reason.startswith("master b has not answered")
     assert "upgrade it" in reason
@@ -115,7 +115,7 @@ def test_a_master_of_an_earlier_release_holds_up_the_first_step() -> None:
 
 def test_nodes_are_waited_for_unless_they_are_skipped() -> None:
     nodes = [
-        NodeProgress("done", ready=False, done=TRUST.mark),
+        NodeProgress("done", ready=False, done=TRUST.completion_marker),
         NodeProgress("off", ready=False),
         NodeProgress("earlier", ready=True, done="0/trust"),
     ]
@@ -129,55 +129,64 @@ def test_ready_nodes_take_a_step_one_after_another() -> None:
     state = msgspec.structs.replace(TRUST, skipped=("skipped",))
     others = [NodeProgress("off", ready=False), NodeProgress("skipped", ready=True)]
 
-    def in_turn(done: str = "", ordered: str = "", state: State = state) -> str:
+    def in_turn(done: str = "", ordered: str = "", state: RotationState = state) -> str:
         nodes = [
-            NodeProgress(name, True, done=state.mark if name in done else "") for name in "abc"
+            NodeProgress(name, True, done=state.completion_marker if name in done else "")
+            for name in "abc"
         ]
-        return " ".join(node.name for node in nodes_in_turn(state, nodes + others, set(ordered)))
+        return " ".join(
+            node.name for node in nodes_allowed_to_act(state, nodes + others, set(ordered))
+        )
 
     assert in_turn() == in_turn(ordered="a") == "a off skipped"
     assert in_turn(done="a", ordered="a") == "b off skipped"
     assert in_turn(ordered="c") == "c off skipped"  # it has returned, and found its order
     assert in_turn(done="abc", ordered="abc") == "off skipped"
-    assert in_turn(state=State(id="1", credential=Credential.CA)) == "a b c off skipped"
+    assert (
+        in_turn(state=RotationState(id="1", credential=RotatedCredential.CA)) == "a b c off skipped"
+    )
 
 
-def steps_taken(machine: Machine, credential: Credential, *names: str) -> list[list[bytes]]:
+def steps_taken(
+    machine: MachineConfig, credential: RotatedCredential, *names: str
+) -> list[list[bytes]]:
     """Take each step twice; return the named files before the first step and after each."""
     new = create_credential(credential, NOW)
     seen = [[(machine.directory / name).read_bytes() for name in names]]
     for step in list(STEPS[credential])[1:]:
-        state = State(id="1", credential=credential, step=step, authority=new.certificate)
+        state = RotationState(id="1", credential=credential, step=step, authority=new.certificate)
         for _ in range(2):
-            change_master(machine.directory, state, new.key, NOW)
+            apply_step_to_master(machine.directory, state, new.key, NOW)
         seen.append([(machine.directory / name).read_bytes() for name in names])
     return seen
 
 
-def test_masters_one_step_apart_accept_each_others_certificates(machine: Machine) -> None:
-    before = {path.name: path.read_bytes() for path in machine.pki.glob("*.crt")}
-    seen = steps_taken(machine, Credential.CA, "pki/ca.crt", "pki/store-m1.crt")
+def test_masters_one_step_apart_accept_each_others_certificates(machine: MachineConfig) -> None:
+    before = {path.name: path.read_bytes() for path in machine.pki_directory.glob("*.crt")}
+    seen = steps_taken(machine, RotatedCredential.CA, "pki/ca.crt", "pki/store-m1.crt")
 
     def accepts(one: list[bytes], other: list[bytes]) -> bool:
-        return any(issued_by(other[1], authority) for authority in entries(one[0]))
+        return any(issued_by(other[1], authority) for authority in split_pem_bundle(one[0]))
 
     for one, other in itertools.pairwise(seen):
         assert accepts(one, other)
         assert accepts(other, one)
     assert not accepts(seen[-1], seen[0])
-    [new] = entries(seen[-1][0])
+    [new] = split_pem_bundle(seen[-1][0])
     for name in before.keys() - {"ca.crt"}:
-        certificate = (machine.pki / name).read_bytes()
+        certificate = (machine.pki_directory / name).read_bytes()
         assert issued_by(certificate, new), name
         assert subject_of(certificate) == subject_of(before[name])
     token = parse_token((machine.directory / "join.token").read_text())
     assert token.ca_hash == ca_fingerprint(new)
     # The next start finds nothing to mend, so admin.kubeconfig has followed, too.
-    assert initialise(Cluster(machine.directory, (HOST,), (HOST,)), now_s=NOW) == []
+    assert (
+        initialise_cluster(ClusterInitOptions(machine.directory, (HOST,), (HOST,)), now_s=NOW) == []
+    )
 
 
-def test_masters_one_step_apart_accept_each_others_tokens(machine: Machine) -> None:
-    seen = steps_taken(machine, Credential.SERVICE_ACCOUNT, "pki/sa.key")
+def test_masters_one_step_apart_accept_each_others_tokens(machine: MachineConfig) -> None:
+    seen = steps_taken(machine, RotatedCredential.SERVICE_ACCOUNT, "pki/sa.key")
     issuers = [TokenIssuer(TokenConfig(keys)) for [keys] in seen]
 
     def token_of(issuer: TokenIssuer) -> str:
@@ -188,7 +197,7 @@ def test_masters_one_step_apart_accept_each_others_tokens(machine: Machine) -> N
         assert other.verify(token_of(one), now=NOW).name == "robot"
     with pytest.raises(InvalidTokenError):
         issuers[-1].verify(token_of(issuers[0]), now=NOW)
-    assert [len(issuer.keys()["keys"]) for issuer in issuers] == [1, 2, 2, 2, 1]
+    assert [len(issuer.json_web_key_set()["keys"]) for issuer in issuers] == [1, 2, 2, 2, 1]
 
 
 @pytest.mark.parametrize("delimiter", [",", ";", "\t"])
@@ -200,30 +209,34 @@ def test_a_new_join_token_replaces_all_others_and_no_user(delimiter: str) -> Non
         '"bbbbbb.bbbbbbbbbbbbbbbb",renamed,3,"system:bootstrappers"',
     ]
     ca, tokens = create_ca("ca", now_s=NOW).certificate, "\r\n".join(rows).replace(",", delimiter)
-    new = token_files.replaced(tokens, f"bbbbbb.{'b' * 16}.hash\n", ca, f"cccccc.{'c' * 16}")
+    new = token_files.replace_join_token(
+        tokens, f"bbbbbb.{'b' * 16}.hash\n", ca, f"cccccc.{'c' * 16}"
+    )
     users = read_token_file(new["tokens.csv"]).values()
     assert [user.name for user in users] == ["ann", "system:bootstrap:cccccc"]
     assert parse_token(new["join.token"]).ident == "cccccc"
 
 
-def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(machine: Machine) -> None:
-    new, pairs = create_ca("wherry-ca", now_s=NOW), Pairs(machine.pki)
+def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(
+    machine: MachineConfig,
+) -> None:
+    new, pairs = create_ca("wherry-ca", now_s=NOW), KeyPairFiles(machine.pki_directory)
     pairs.path("ca", "crt.next").write_bytes(new.certificate + pairs.read("ca"))
     pairs.path("ca", "key").write_bytes(new.key)
-    asyncio.run(prepare(machine, "m1", SystemClock()))
-    assert entries(pairs.read("ca"))[0] == new.certificate
+    asyncio.run(prepare_machine(machine, "m1", SystemClock()))
+    assert split_pem_bundle(pairs.read("ca"))[0] == new.certificate
 
 
 @pytest.mark.parametrize(
     ("credential", "flag"),
     [
-        (Credential.TOKEN, "--token-auth-file=/etc/own/tokens.csv"),
-        (Credential.SERVICE_ACCOUNT, "--service-account-signing-key-file=/etc/own/sa.key"),
-        (Credential.CA, "--client-ca-file=/etc/own/ca.crt"),
+        (RotatedCredential.TOKEN, "--token-auth-file=/etc/own/tokens.csv"),
+        (RotatedCredential.SERVICE_ACCOUNT, "--service-account-signing-key-file=/etc/own/sa.key"),
+        (RotatedCredential.CA, "--client-ca-file=/etc/own/ca.crt"),
     ],
 )
 def test_a_flag_that_names_another_file_holds_a_rotation_up(
-    machine: Machine, credential: Credential, flag: str
+    machine: MachineConfig, credential: RotatedCredential, flag: str
 ) -> None:
     check_flags(machine, credential)
     with pytest.raises(ConfigError, match=flag.replace("=", " ")):
@@ -232,7 +245,7 @@ def test_a_flag_that_names_another_file_holds_a_rotation_up(
 
 def test_only_its_recipient_opens_the_new_credential() -> None:
     own, other = create_private_key(), create_private_key()
-    sealed = seal(b"the new key", recipient_of(own))
+    sealed = seal(b"the new key", x25519_public_key(own))
     assert b"the new key" not in sealed
     assert unseal(sealed, own) == b"the new key"
     assert [unseal(sealed, other), unseal(sealed[:-1], own), unseal(b"", own)] == [None] * 3
@@ -241,12 +254,12 @@ def test_only_its_recipient_opens_the_new_credential() -> None:
 def test_only_what_an_authority_has_signed_is_followed() -> None:
     ours, theirs = create_ca("wherry-ca", now_s=NOW), create_ca("wherry-ca", now_s=NOW)
     signed = sign(TRUST, ours.key)
-    assert verified(signed, State, theirs.certificate + ours.certificate) == TRUST
+    assert verify_and_decode(signed, RotationState, theirs.certificate + ours.certificate) == TRUST
     for forged in (sign(TRUST, theirs.key), signed.replace(b"trust", b"retire"), b"", b"x y"):
-        assert verified(forged, State, ours.certificate) is None
+        assert verify_and_decode(forged, RotationState, ours.certificate) is None
 
 
-def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machine) -> None:
+def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: MachineConfig) -> None:
     restarted: list[str] = []
     without_the_address: list[str] = []
 
@@ -263,37 +276,43 @@ def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machin
         restarted.append(name)
 
     async def main() -> None:
-        store, pairs = MemoryStore(SystemClock()), Pairs(machine.pki)
+        store, pairs = MemoryStore(SystemClock()), KeyPairFiles(machine.pki_directory)
         master, records = (
             MasterRotation(machine, store, restart, SystemClock(), resigned),
-            Records(store, pairs),
+            RotationRecords(store, pairs),
         )
-        old, new = pairs.read("ca"), create_credential(Credential.CA, NOW)
+        old, new = pairs.read("ca"), create_credential(RotatedCredential.CA, NOW)
 
-        async def tell(signed: bytes) -> Report | None:
+        async def tell(signed: bytes) -> MasterReport | None:
             await store.txn((), [Put(STATE, signed)])
-            await master.look()
+            await master.reconcile_step()
             return (await records.read()).reports.get("m1")
 
-        prepared = await tell(records.signed(State(id="1", credential=Credential.CA)))
+        prepared = await tell(
+            records.encode_signed(RotationState(id="1", credential=RotatedCredential.CA))
+        )
         assert prepared is not None
         sealed = {"m1": seal(new.key, prepared.recipient)}
         state = msgspec.structs.replace(TRUST, authority=new.certificate, sealed=sealed, turn="m1")
-        assert await tell(records.signed(msgspec.structs.replace(state, turn="m2"))) == prepared
+        assert (
+            await tell(records.encode_signed(msgspec.structs.replace(state, turn="m2"))) == prepared
+        )
         assert await tell(sign(state, new.key)) is None
         assert "has not signed" in str(master.problem)
         assert (pairs.read("ca"), restarted) == (old, [])
 
-        lost = await tell(records.signed(msgspec.structs.replace(state, sealed={})))
+        lost = await tell(records.encode_signed(msgspec.structs.replace(state, sealed={})))
         assert "wherry rotate abort --force" in lost.problem
-        assert (await tell(records.signed(state))).problem == "controller-manager keeps failing"
-        assert (await tell(records.signed(state))).done == state.mark
+        assert (
+            await tell(records.encode_signed(state))
+        ).problem == "controller-manager keeps failing"
+        assert (await tell(records.encode_signed(state))).done == state.completion_marker
         assert restarted == ["store", "apiserver", "controller-manager", "controller-manager"]
         assert without_the_address == ["apiserver"]
         assert pairs.read("ca") == old + new.certificate
 
         assert await records.delete((await records.read()).revision)
-        await master.look()
+        await master.reconcile_step()
         assert master.problem is None
         assert not (machine.directory / RECORD).exists()
 

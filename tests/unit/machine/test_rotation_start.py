@@ -8,8 +8,8 @@ import pytest
 from support import virtual_loop
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.machine.lock import Holder, locked
-from wherry.machine.rotation.run import opened
+from wherry.machine.lock import LockHolder, lock_data_directory
+from wherry.machine.rotation.run import open_rotation
 
 
 @pytest.mark.parametrize(
@@ -21,10 +21,10 @@ def test_only_a_running_master_gets_time_for_its_socket(tmp_path, processes, sai
 
     async def main():
         asyncio.get_running_loop().call_later(10, (tmp_path / "store.sock").touch)
-        async with opened(tmp_path, print, clock=SystemClock(), rng=Random(0)):
+        async with open_rotation(tmp_path, print, clock=SystemClock(), rng=Random(0)):
             pass
 
-    with locked(tmp_path, "wherry up") as held:
-        held.describe(Holder("wherry up", 1, health_ports=processes))
+    with lock_data_directory(tmp_path, "wherry up") as held:
+        held.write_holder(LockHolder("wherry up", 1, health_ports=processes))
         with pytest.raises(ConfigError, match=said):
             virtual_loop.run(main())

@@ -6,44 +6,48 @@ from dataclasses import replace
 import pytest
 
 from support import ROOT
-from wherry.machine.shared.compare import Difference
-from wherry.machine.status.masters import Comparison, Endpoint, Master
+from wherry.machine.shared.compare import SettingDifference
+from wherry.machine.status.masters import EndpointProbe, MasterStatus, SettingsComparison
 from wherry.machine.status.report import (
-    Certificate,
-    Exit,
-    Facts,
-    Process,
-    Saved,
+    CertificateStatus,
+    LastExit,
+    ProcessStatus,
+    SavedFile,
+    StatusFacts,
     as_json,
     format_report,
-    judge,
-    worst,
+    status_rows,
+    worst_level,
 )
-from wherry.machine.status.rows import Level
+from wherry.machine.status.rows import Severity
 
 NOW, HOUR, DAY, MIB = 1_800_000_000, 3600, 86_400, 1 << 20
-WELL = Facts(
+WELL = StatusFacts(
     directory="/d",
     now_s=NOW,
     holder="'wherry up' (pid 7)",
-    processes=[Process("store"), Process("apiserver")],
+    processes=[ProcessStatus("store"), ProcessStatus("apiserver")],
     started_at_s=NOW - 9 * DAY,
     free_bytes=10_240 * MIB,
     stored_bytes=100 * MIB,
     quota_bytes=1024 * MIB,
     certificates=[
-        Certificate("ca.crt", (NOW - 65 * DAY, NOW + 3585 * DAY)),
-        Certificate("admin.crt", (NOW - 65 * DAY, NOW + 300 * DAY)),
+        CertificateStatus("ca.crt", (NOW - 65 * DAY, NOW + 3585 * DAY)),
+        CertificateStatus("admin.crt", (NOW - 65 * DAY, NOW + 300 * DAY)),
     ],
-    masters=[Master("m1", answers=True), Master("m2", answers=True), Master("m3", answers=True)],
-    backup=Saved("/mnt/b.tar", NOW - 3 * DAY),
-    snapshot=Saved("/d/snapshots/m1.snap", NOW - 5 * HOUR),
+    masters=[
+        MasterStatus("m1", answers=True),
+        MasterStatus("m2", answers=True),
+        MasterStatus("m3", answers=True),
+    ],
+    backup=SavedFile("/mnt/b.tar", NOW - 3 * DAY),
+    snapshot=SavedFile("/d/snapshots/m1.snap", NOW - 5 * HOUR),
     snapshot_interval_s=12 * HOUR,
 )
 
 
 def test_the_screen() -> None:
-    assert format_report("/d", judge(WELL)).splitlines() == [
+    assert format_report("/d", status_rows(WELL)).splitlines() == [
         "OK: /d",
         "ok        processes      'wherry up' (pid 7) runs store, apiserver",
         "ok        disk           10.0 GiB free",
@@ -57,11 +61,11 @@ def test_the_screen() -> None:
 
 
 def valid(begin_s: int, end_s: int, name: str = "a.crt") -> dict[str, object]:
-    return {"certificates": [Certificate(name, (NOW + begin_s, NOW + end_s))]}
+    return {"certificates": [CertificateStatus(name, (NOW + begin_s, NOW + end_s))]}
 
 
 def answering(*answers: bool) -> dict[str, object]:
-    return {"masters": [Master(f"m{n}", each) for n, each in enumerate(answers, 1)]}
+    return {"masters": [MasterStatus(f"m{n}", each) for n, each in enumerate(answers, 1)]}
 
 
 @pytest.mark.parametrize(
@@ -74,8 +78,8 @@ def answering(*answers: bool) -> dict[str, object]:
             "run it again",
         ),
         ({"processes": []}, 1, "lists no processes"),
-        ({"processes": [Process("dns", "port taken")]}, 2, "port taken; see /d/logs/dns.log"),
-        ({"processes": [Process("agent", "", {"share": "it is dead"})]}, 1, "it is dead"),
+        ({"processes": [ProcessStatus("dns", "port taken")]}, 2, "port taken; see /d/logs/dns.log"),
+        ({"processes": [ProcessStatus("agent", "", {"share": "it is dead"})]}, 1, "it is dead"),
         ({"problems": {"clock": "it jumped"}}, 1, "it jumped"),
         ({"free_bytes": 500 * MIB}, 1, "only 500.0 MiB free"),
         ({"free_bytes": 200 * MIB}, 2, "free space on the disk of /d"),
@@ -88,25 +92,25 @@ def answering(*answers: bool) -> dict[str, object]:
         (valid(-355 * DAY, 10 * DAY), 1, "a.crt expires in 10 days"),
         (valid(-12 * HOUR, 12 * HOUR), 0, "expires in 12 hours"),
         (valid(-3600 * DAY, 50 * DAY, "ca.crt"), 1, "a new CA"),
-        ({"certificates": [Certificate("a.crt", None)]}, 2, "cannot read a.crt"),
+        ({"certificates": [CertificateStatus("a.crt", None)]}, 2, "cannot read a.crt"),
         (answering(True, True, False), 1, "2 of 3 voters answer, not m3"),
         (answering(True, False), 2, "no quorum"),
         ({"backup": None}, 0, "none: run 'wherry backup FILE'"),
         ({"snapshot": None}, 1, "nothing was saved for 3 days"),
-        ({"snapshot": Saved("s", NOW + 400 * DAY)}, 1, "nothing was saved for 3 days"),
+        ({"snapshot": SavedFile("s", NOW + 400 * DAY)}, 1, "nothing was saved for 3 days"),
         ({"snapshot": None, "started_at_s": NOW - HOUR}, 0, "none yet"),
         ({"snapshot": None, "snapshot_interval_s": 0}, 0, "none are scheduled"),
     ],
 )
 def test_what_is_wrong_and_what_helps(change, code, said):
-    rows = judge(replace(WELL, **change))
-    assert worst(rows) == code
+    rows = status_rows(replace(WELL, **change))
+    assert worst_level(rows) == code
     assert any(said in row.text and row.level == code for row in rows), rows
-    assert format_report("/d", rows).startswith(Level(code).name)
+    assert format_report("/d", rows).startswith(Severity(code).name)
 
 
 def test_a_node_has_neither_members_nor_backups() -> None:
-    rows = judge(replace(WELL, masters=[], stored_bytes=None, backup=None, snapshot=None))
+    rows = status_rows(replace(WELL, masters=[], stored_bytes=None, backup=None, snapshot=None))
     assert [row.topic for row in rows] == ["processes", "disk", "clock", "certificates"]
 
 
@@ -114,7 +118,9 @@ def compared(**changes: dict[str, object]) -> dict[str, object]:
     """Three masters as m1 sees them, well but for the changes; m4 exists if it has any."""
     well = {"answers": True, "cluster_id": "aa", "leader": "m1", "api_server": ""}
     names = dict.fromkeys(("m1", "m2", "m3", *changes))
-    masters = [Master(n, member_id=f"{n[1]}f", **{**well, **changes.get(n, {})}) for n in names]
+    masters = [
+        MasterStatus(n, member_id=f"{n[1]}f", **{**well, **changes.get(n, {})}) for n in names
+    ]
     return {"name": "m1", "cluster_id": "aa", "masters": masters}
 
 
@@ -147,65 +153,81 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         (compared(m4={"learner": True}), 1, "m4 is a learner, and does not count"),
         (compared(m4=SILENT | {"learner": True}), 1, "member remove 4f"),
         (compared() | {"name": "m9"}, 2, "m9 is not a member of the store"),
-        ({"api_address": Endpoint("a:1")}, 0, "a:1 is ready"),
-        ({"api_address": Endpoint("a:1", "refused")}, 2, "a:1 does not serve: refused"),
-        ({"api_servers": [Endpoint("a:1", "x"), Endpoint("b:1")]}, 0, "1 of 2 answer this node"),
-        ({"api_servers": [Endpoint("a:1", "x")]}, 2, "0 of 1 answer this node (x)"),
+        ({"api_address": EndpointProbe("a:1")}, 0, "a:1 is ready"),
+        ({"api_address": EndpointProbe("a:1", "refused")}, 2, "a:1 does not serve: refused"),
         (
-            {"settings": Comparison((), {"m1": "1"}), "problems": {"settings/a": "old"}},
+            {"api_servers": [EndpointProbe("a:1", "x"), EndpointProbe("b:1")]},
+            0,
+            "1 of 2 answer this node",
+        ),
+        ({"api_servers": [EndpointProbe("a:1", "x")]}, 2, "0 of 1 answer this node (x)"),
+        (
+            {"settings": SettingsComparison((), {"m1": "1"}), "problems": {"settings/a": "old"}},
             0,
             "version 1",
         ),
         (
-            {"settings": Comparison([Difference("enable", "differs", ("mend",))])},
+            {"settings": SettingsComparison([SettingDifference("enable", "differs", ("mend",))])},
             1,
             "differs; mend",
         ),
         (
-            {"settings": Comparison([Difference("encryption", "a", ("b",), critical=True)])},
+            {
+                "settings": SettingsComparison(
+                    [SettingDifference("encryption", "a", ("b",), critical=True)]
+                )
+            },
             2,
             "a; b",
         ),
-        ({"settings": Comparison(failure="gone")}, 1, "not compared: gone"),
+        ({"settings": SettingsComparison(failure="gone")}, 1, "not compared: gone"),
         ({"missing": ["sa.key"]}, 2, "/d/pki/sa.key is missing"),
-        (STOPPED | {"last_exit": Exit("killed")}, 2, "lost power; run 'wherry up --name=m1'"),
-        (STOPPED | {"last_exit": Exit("stopped", NOW)}, 2, "by a signal at 2027-01-15T08:00:00Z"),
-        (STOPPED | {"last_exit": Exit("refused", NOW, "no key.")}, 2, "no key; after that, run"),
-        (STOPPED | {"last_exit": Exit("crashed", NOW, "KeyError: 1")}, 2, "a bug, KeyError: 1"),
+        (STOPPED | {"last_exit": LastExit("killed")}, 2, "lost power; run 'wherry up --name=m1'"),
+        (
+            STOPPED | {"last_exit": LastExit("stopped", NOW)},
+            2,
+            "by a signal at 2027-01-15T08:00:00Z",
+        ),
+        (
+            STOPPED | {"last_exit": LastExit("refused", NOW, "no key.")},
+            2,
+            "no key; after that, run",
+        ),
+        (STOPPED | {"last_exit": LastExit("crashed", NOW, "KeyError: 1")}, 2, "a bug, KeyError: 1"),
     ],
 )
 def test_the_other_masters_and_the_last_exit(change, code, said):
     facts = replace(WELL, **change)
-    rows = judge(facts)
-    assert worst(rows) == code
+    rows = status_rows(facts)
+    assert worst_level(rows) == code
     assert any(said in row.text and row.level == code for row in rows), rows
     assert json.loads(json.dumps(as_json("/d", rows, facts)))["exitCode"] == code
 
 
 def test_a_dead_master_gets_one_line() -> None:
-    rows = judge(replace(WELL, **compared(m3=SILENT)))
+    rows = status_rows(replace(WELL, **compared(m3=SILENT)))
     assert [row.topic for row in rows if row.level] == ["members"]
 
 
 def test_what_wherry_up_has_found_too_is_said_once() -> None:
     problems = {"master-m3": "m3 runs another cluster"}
-    rows = judge(replace(WELL, problems=problems, **compared(m3={"cluster_id": "bb"})))
+    rows = status_rows(replace(WELL, problems=problems, **compared(m3={"cluster_id": "bb"})))
     assert sum("another cluster" in row.text for row in rows) == 1
 
 
 def test_members_that_were_not_asked_are_not_called_ok() -> None:
-    rows = judge(replace(WELL, masters=[Master("m1")], **STOPPED))
+    rows = status_rows(replace(WELL, masters=[MasterStatus("m1")], **STOPPED))
     assert "members" not in [row.topic for row in rows]
 
 
 def test_a_quoted_message_stays_on_its_line() -> None:
-    facts = replace(WELL, last_exit=Exit("refused", NOW, "a\nOK: \x1b[2J"), **STOPPED)
-    assert "a OK:  [2J" in format_report("/d", judge(facts)).splitlines()[1]
+    facts = replace(WELL, last_exit=LastExit("refused", NOW, "a\nOK: \x1b[2J"), **STOPPED)
+    assert "a OK:  [2J" in format_report("/d", status_rows(facts)).splitlines()[1]
 
 
 def test_json_has_the_keys_of_the_manual() -> None:
-    facts = replace(WELL, last_exit=Exit("killed"), **compared(m3={"lag": 9}))
-    found = as_json("/d", judge(facts), facts)
+    facts = replace(WELL, last_exit=LastExit("killed"), **compared(m3={"lag": 9}))
+    found = as_json("/d", status_rows(facts), facts)
     manual = (ROOT / "docs/status.md").read_text().partition("## JSON")[2].partition("\n## ")[0]
     keys = {*found, *found["checks"][0], *found["masters"][0], *found["lastExit"]}
     assert {key for key in keys if f"`{key}`" not in manual} == set()
@@ -214,4 +236,4 @@ def test_json_has_the_keys_of_the_manual() -> None:
 
 def test_no_removal_is_advised_without_a_leader() -> None:
     facts = replace(WELL, **compared(m1=LEADERLESS, m2=LEADERLESS, m3=SILENT))
-    assert "member remove" not in format_report("/d", judge(facts))
+    assert "member remove" not in format_report("/d", status_rows(facts))

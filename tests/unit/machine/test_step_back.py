@@ -9,17 +9,28 @@ import pytest
 from support import ROOT, released
 from support.clusters.stopped_master import stored, user
 from wherry.api.errors import ConfigError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.cli.up import command as up
 from wherry.machine import addons
 from wherry.machine.data_directory import SAVED
-from wherry.machine.install.facts import Release
-from wherry.machine.shared.settings import Encrypted, Key
+from wherry.machine.install.facts import InstalledRelease
+from wherry.machine.shared.settings import EncryptionKey, EncryptionRule
 from wherry.machine.step_back.features import BY_SETTING, FEATURES
-from wherry.machine.step_back.plan import ENFORCE, Plan, Reason, Refusal, plan_step_back
+from wherry.machine.step_back.plan import (
+    ENFORCE,
+    Refusal,
+    RefusalReason,
+    StepBackPlan,
+    plan_step_back,
+)
 from wherry.machine.step_back.report import format_plan, raise_refusal
 from wherry.machine.step_back.revoked import keys_to_report, revocations
-from wherry.machine.step_back.state import State, StoreState, Surroundings, summarize_object
+from wherry.machine.step_back.state import (
+    ClusterState,
+    RestoreEnvironment,
+    StoreState,
+    summarize_object,
+)
 from wherry.machine.step_back.stores import edit_store
 
 BLOG = {"namespaces/blog": stored()}
@@ -41,8 +52,10 @@ def lines_of(plan):
 def plan_restore(saved, present, *, keeps_keys=False):
     now, then = store_of(present), store_of(saved)
     edits = revocations(now, then, keeps_keys=keeps_keys)
-    result = State(store=edit_store(then, edits, {}, Encryption())[0])
-    return plan_step_back(State(store=now), result, Surroundings(revoked=keys_to_report(edits)))
+    result = ClusterState(store=edit_store(then, edits, {}, EncryptionPolicy())[0])
+    return plan_step_back(
+        ClusterState(store=now), result, RestoreEnvironment(revoked=keys_to_report(edits))
+    )
 
 
 @pytest.mark.parametrize(
@@ -107,7 +120,7 @@ def test_harmless_plan_needs_no_consent():
         ({"flags": {"enable": ["backup"]}}, {"flags": {}}, "reverted: setting enable"),
         ({"volumes": ["/d/pvc-1"]}, {}, "lost: volume /d/pvc-1"),
         (
-            {"encryption": [Encrypted(("secrets",), (Key("k", "1"),))]},
+            {"encryption": [EncryptionRule(("secrets",), (EncryptionKey("k", "1"),))]},
             {"encryption": ()},
             "protection ends: encryption secrets",
         ),
@@ -115,7 +128,7 @@ def test_harmless_plan_needs_no_consent():
 )
 def test_plan_of_a_machines_files(present, result, line):
     store = store_of({})
-    plan = plan_step_back(State(store=store, **present), State(store=store, **result))
+    plan = plan_step_back(ClusterState(store=store, **present), ClusterState(store=store, **result))
     assert lines_of(plan) == [line]
 
 
@@ -126,9 +139,10 @@ def test_long_lists_are_shortened_but_never_returning_access():
 
 
 def test_rollback_names_fences_and_refuses_unknown_settings():
-    present = State(store=store_of(FENCED | user("bob")), flags={"enable": ["acme", "helm"]})
+    present = ClusterState(store=store_of(FENCED | user("bob")), flags={"enable": ["acme", "helm"]})
     plans = [
-        plan_step_back(present, replace(present, release=Release(f"0.{n}.0"))) for n in (1, 2, 10)
+        plan_step_back(present, replace(present, release=InstalledRelease(f"0.{n}.0")))
+        for n in (1, 2, 10)
     ]
     with pytest.raises(ConfigError, match=r"wherry install --disable acme$"):
         raise_refusal(plans[0])
@@ -137,21 +151,21 @@ def test_rollback_names_fences_and_refuses_unknown_settings():
 
 
 def test_rollback_says_that_fences_may_end_if_the_store_cannot_be_read():
-    plan = plan_step_back(State(), State(release=Release("0.2.0")))
+    plan = plan_step_back(ClusterState(), ClusterState(release=InstalledRelease("0.2.0")))
     assert lines_of(plan) == ["unknown: the present state"]
 
 
-@pytest.mark.parametrize("reason", Reason)
+@pytest.mark.parametrize("reason", RefusalReason)
 def test_each_refusal_has_a_message(reason):
     with pytest.raises(ConfigError):
-        raise_refusal(Plan((), (Refusal(reason, ("a", "b")),)))
+        raise_refusal(StepBackPlan((), (Refusal(reason, ("a", "b")),)))
 
 
 def test_every_stored_setting_has_an_entry():
     sources = "".join(path.read_text() for path in (ROOT / "master").rglob("*.py"))
     actual = {
         "settings": {each.opts[0].lstrip("-") for each in up.params},
-        "addons": set(addons.installed()),
+        "addons": set(addons.installed_addons()),
         "files": set(SAVED),
         "keys": set(re.findall(r'b"(/wherry/[^"]+)"', sources)),
     }
@@ -163,7 +177,7 @@ def test_every_stored_setting_has_an_entry():
 @pytest.mark.parametrize("revision", released.ALL[2:])
 def test_each_setting_names_its_first_release(revision):
     texts = released.texts(revision, "docs/flags.md", "pyproject.toml")
-    release = Release(re.findall(r'(?m)^version = "(.*)"', texts["pyproject.toml"])[0])
+    release = InstalledRelease(re.findall(r'(?m)^version = "(.*)"', texts["pyproject.toml"])[0])
     section = re.findall(r"(?ms)^##+ [^\n]*wherry up\b(.*?)^##", texts["docs/flags.md"])[0]
     known = {name for name, each in BY_SETTING.items() if not each.is_missing_in(release)}
     of_all_processes = {"config", "log-level", "log-format", "health-port"}

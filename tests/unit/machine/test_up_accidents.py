@@ -15,29 +15,29 @@ from click.testing import CliRunner
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.cli import join
-from wherry.machine.certificates.watch import keep_issued, why_not_valid
-from wherry.machine.disk import LatestWrite, when_writable
-from wherry.machine.init import Cluster, initialise
-from wherry.machine.layout import Host
-from wherry.machine.lock import Holder, holder, locked
+from wherry.machine.certificates.watch import keep_certificates_issued, why_not_valid
+from wherry.machine.disk import RetriedWrite, retry_until_writable
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.layout import ClusterHost
+from wherry.machine.lock import LockHolder, current_holder, lock_data_directory
 from wherry.machine.machine_file import JoinedMachine, format_machine
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
-from wherry.machine.own_name import own_name
-from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.own_name import resolve_machine_name
+from wherry.machine.plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.preflight import check_master_files, why_no_address
-from wherry.machine.problems import news
-from wherry.machine.settings.flags import build, parse
+from wherry.machine.problems import diff_problems
+from wherry.machine.settings.flags import build_settings, parse_up_arguments
 from wherry.machine.settings.machine import machine_of
 from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0
 DAY_S = 86_400.0
-M1, M2 = Host("m1", "10.0.0.1"), Host("m2", "10.0.0.2")
+M1, M2 = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "10.0.0.2")
 
 
-def master(directory: Path) -> Machine:
-    return Machine(M1, directory, dict(PORTS), frozenset({"master"}), masters=(M1,))
+def master(directory: Path) -> MachineConfig:
+    return MachineConfig(M1, directory, dict(PORTS), frozenset({"master"}), masters=(M1,))
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def master(directory: Path) -> Machine:
 def test_a_problem_is_printed_once_and_so_is_its_end(
     before: dict[str, str], now: dict[str, str], begun: list[str], ended: list[str]
 ) -> None:
-    assert news(before, now) == (begun, ended)
+    assert diff_problems(before, now) == (begun, ended)
 
 
 @pytest.mark.parametrize(("days", "words"), [(400, "ended at"), (-1 / 12, "begin at")])
@@ -63,9 +63,9 @@ def test_a_master_follows_a_jump_of_its_clock_within_a_minute(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, days: float, words: str
 ) -> None:
     async def main() -> None:
-        clock, cluster = VirtualClock(), Cluster(tmp_path, (M1,), ())
-        initialise(cluster, now_s=clock.now())
-        keeping = asyncio.ensure_future(keep_issued(cluster, clock))
+        clock, cluster = VirtualClock(), ClusterInitOptions(tmp_path, (M1,), ())
+        initialise_cluster(cluster, now_s=clock.now())
+        keeping = asyncio.ensure_future(keep_certificates_issued(cluster, clock))
         await asyncio.sleep(100)
         clock.skew_s = days * DAY_S
         await asyncio.sleep(60)
@@ -100,10 +100,12 @@ def test_a_master_follows_a_jump_of_its_clock_within_a_minute(
 def test_a_clock_that_no_new_certificate_mends_is_named(
     tmp_path: Path, role: str, issues: bool, days: int, words: tuple[str, ...] | None
 ) -> None:
-    initialise(Cluster(tmp_path, (M1,), (M1, M2)), now_s=NOW_S - 500 * DAY_S)
-    initialise(Cluster(tmp_path, (M1,), (M1,)), now_s=NOW_S)  # that of m2 has expired, unused
+    initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1, M2)), now_s=NOW_S - 500 * DAY_S)
+    initialise_cluster(
+        ClusterInitOptions(tmp_path, (M1,), (M1,)), now_s=NOW_S
+    )  # that of m2 has expired, unused
     (tmp_path / "pki/ca.crt").unlink()
-    initialise(Cluster(tmp_path, (M1,), (M1,)), now_s=NOW_S)
+    initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1,)), now_s=NOW_S)
     machine = replace(master(tmp_path), roles=frozenset({role}), runtime="cri")
     why = why_not_valid(machine, NOW_S + days * DAY_S, issues=issues)
     assert why is None if words is None else all(word in str(why) for word in words), why
@@ -120,7 +122,7 @@ def test_a_start_waits_for_the_disk(
             raise refusals.pop()
         return "written"
 
-    assert run(when_writable(tmp_path, write)) == "written"
+    assert run(retry_until_writable(tmp_path, write)) == "written"
     problem, end = caplog.messages
     assert problem.startswith(f"cannot write {tmp_path}: {os.strerror(number)}; ")
     assert end == f"resolved: cannot write {tmp_path}: {os.strerror(number)}"
@@ -128,12 +130,12 @@ def test_a_start_waits_for_the_disk(
 
 def test_other_errors_of_files_end_the_start_with_a_sentence(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=f"cannot use {tmp_path}: Is a directory"):
-        run(when_writable(tmp_path, tmp_path.read_bytes))
+        run(retry_until_writable(tmp_path, tmp_path.read_bytes))
 
 
 def test_a_list_that_could_not_be_written_is_written_later(tmp_path: Path) -> None:
-    lists, path = LatestWrite(), tmp_path / "later/list"
-    lists.do(path.touch)
+    lists, path = RetriedWrite(), tmp_path / "later/list"
+    lists.try_write(path.touch)
     path.parent.mkdir()
     lists.retry()
     assert path.exists()
@@ -144,24 +146,24 @@ def test_a_list_that_could_not_be_written_is_written_later(tmp_path: Path) -> No
     [((), "10.0.0.9", "new"), ((M1,), "10.0.0.9", "m1"), ((M1, M2), M2.address, "m2")],
 )
 def test_a_master_keeps_its_name_under_another_host_name(
-    tmp_path: Path, masters: tuple[Host, ...], address: str, name: str
+    tmp_path: Path, masters: tuple[ClusterHost, ...], address: str, name: str
 ) -> None:
     write_masters(tmp_path, ClusterFile(masters))
-    assert own_name(tmp_path, "", "new", address, master=True) == name
+    assert resolve_machine_name(tmp_path, "", "new", address, master=True) == name
 
 
 def test_a_node_keeps_its_name(tmp_path: Path) -> None:
-    initialise(Cluster(tmp_path, (M1,), (M2,)), now_s=NOW_S)
-    assert own_name(tmp_path, "", "new", M2.address, master=False) == "m2"
+    initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M2,)), now_s=NOW_S)
+    assert resolve_machine_name(tmp_path, "", "new", M2.address, master=False) == "m2"
     with pytest.raises(ConfigError, match=r"machine m2, not to new: start .* with --name=m2"):
-        own_name(tmp_path, "new", "new", M2.address, master=False)
+        resolve_machine_name(tmp_path, "new", "new", M2.address, master=False)
 
 
 def test_an_address_that_is_gone_is_named(tmp_path: Path) -> None:
     assert "192.0.2.1 is gone" in str(
-        why_no_address(replace(master(tmp_path), host=Host("m", "192.0.2.1")))
+        why_no_address(replace(master(tmp_path), host=ClusterHost("m", "192.0.2.1")))
     )
-    assert why_no_address(replace(master(tmp_path), host=Host("m", "127.0.0.1"))) is None
+    assert why_no_address(replace(master(tmp_path), host=ClusterHost("m", "127.0.0.1"))) is None
 
 
 def test_a_master_of_several_begins_no_cluster_of_its_own(tmp_path: Path) -> None:
@@ -175,35 +177,40 @@ def test_a_master_of_several_begins_no_cluster_of_its_own(tmp_path: Path) -> Non
 
 def test_the_quota_is_passed_only_if_given(tmp_path: Path) -> None:
     def passed(*given: str) -> list[str]:
-        store = plan(machine_of(build(parse(given)), tmp_path, "127.0.0.1"))[0]
+        store = plan_processes(
+            machine_of(build_settings(parse_up_arguments(given)), tmp_path, "127.0.0.1")
+        )[0]
         return [word for word in store.arguments if word.startswith("--quota")]
 
     assert (passed(), passed("--quota-backend-bytes=-1")) == ([], ["--quota-backend-bytes=-1"])
 
 
 def test_children_keep_the_lock_of_a_holder_that_is_gone(tmp_path: Path) -> None:
-    with locked(tmp_path, "wherry up") as lock:
-        assert holder(tmp_path) == Holder("wherry up", os.getpid())
+    with lock_data_directory(tmp_path, "wherry up") as lock:
+        assert current_holder(tmp_path) == LockHolder("wherry up", os.getpid())
         child = subprocess.Popen(
             [sys.executable, "-c", "input()"], stdin=subprocess.PIPE, pass_fds=[lock.descriptor]
         )
     with child:
-        assert holder(tmp_path) == Holder()
+        assert current_holder(tmp_path) == LockHolder()
         with (
             pytest.raises(ConfigError, match="in use by another Wherry process"),
-            locked(tmp_path, "wherry up", wait_s=0),
+            lock_data_directory(tmp_path, "wherry up", wait_s=0),
         ):
             pass
         child.communicate(b"\n")
-    assert holder(tmp_path) is None
+    assert current_holder(tmp_path) is None
 
 
 def test_a_store_without_the_lock_counts_as_a_holder(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as store:
         store.bind(str(tmp_path / "store.sock"))
-        assert holder(tmp_path) is None
+        assert current_holder(tmp_path) is None
         store.listen()
-        with pytest.raises(ConfigError, match="is in use"), locked(tmp_path, "wherry up"):
+        with (
+            pytest.raises(ConfigError, match="is in use"),
+            lock_data_directory(tmp_path, "wherry up"),
+        ):
             pass
     assert [path.name for path in tmp_path.iterdir()] == ["store.sock"]
 
@@ -211,8 +218,8 @@ def test_a_store_without_the_lock_counts_as_a_holder(tmp_path: Path) -> None:
 def test_join_makes_no_node_of_a_master(tmp_path: Path) -> None:
     token = f"abcdef.{'0' * 16}.{'0' * 64}"
     words = [token, "--server", "https://127.0.0.1:1", "--dir", str(tmp_path), "--name", "m1"]
-    with locked(tmp_path, "wherry up") as lock:
-        lock.describe(Holder("wherry up", 7, "m1", roles=("master",)))
+    with lock_data_directory(tmp_path, "wherry up") as lock:
+        lock.write_holder(LockHolder("wherry up", 7, "m1", roles=("master",)))
         assert "in use by 'wherry up' (pid 7)" in str(
             CliRunner().invoke(join.command, words).exception
         )

@@ -9,11 +9,17 @@ import pytest
 from wherry.api.errors import ConfigError
 from wherry.machine import plan as processes
 from wherry.machine.install import packages, paths, steps, texts, upgrade
-from wherry.machine.install.facts import Facts, Installed, Release, Software, Wanted
-from wherry.machine.install.plan import plan
-from wherry.machine.install.readiness import FAILING_S, Readiness, Verdict
+from wherry.machine.install.facts import (
+    DesiredInstallation,
+    Installed,
+    InstalledRelease,
+    MachineFacts,
+    SoftwareEnvironment,
+)
+from wherry.machine.install.plan import plan_install
+from wherry.machine.install.readiness import FAILING_S, ReadinessTracker, ReadinessVerdict
 from wherry.machine.install.record import Record, digest
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.store.mvcc import entry, snapshot
 from wherry.store.raft import record as log_record
 from wherry.store.raft.snapshot import MAGIC
@@ -21,11 +27,15 @@ from wherry.system.release import DATA_FORMAT
 
 OLDER, OLD, NEW = (paths.LIB / (letter * 12) for letter in "abc")
 SNAPSHOT = steps.SaveSnapshot(paths.DATA / "before-upgrade.tar")
-WANTED = Wanted(settings=None, data_dir=paths.DATA, address="192.0.2.1", master=True, node=None)
+WANTED = DesiredInstallation(
+    settings=None, data_dir=paths.DATA, address="192.0.2.1", master=True, node=None
+)
 
 
 def running(copy: Path, previous: Path | str = OLDER, data: str = "store") -> Installed:
-    files = dict.fromkeys((paths.LAUNCHER, paths.COMMAND), digest(texts.launcher(copy).encode()))
+    files = dict.fromkeys(
+        (paths.LAUNCHER, paths.COMMAND), digest(texts.render_launcher(copy).encode())
+    )
     files[paths.UNIT] = digest(b"the old unit")
     written = {str(path): (content,) for path, content in files.items()}
     return Installed(
@@ -39,14 +49,14 @@ def running(copy: Path, previous: Path | str = OLDER, data: str = "store") -> In
 
 
 def planned(installed: Installed, data_format: int = 1, **wanted) -> list[steps.Step]:
-    release = Release("0.2.0", "0123abcd", data_format)
-    facts = Facts(
+    release = InstalledRelease("0.2.0", "0123abcd", data_format)
+    facts = MachineFacts(
         installed=installed,
-        software=Software(directory=NEW, python="/usr/bin/python3", release=release),
+        software=SoftwareEnvironment(directory=NEW, python="/usr/bin/python3", release=release),
         programs={name: name for name in packages.PROGRAMS},
         now=1.8e9,
     )
-    return plan(replace(WANTED, **wanted), facts)
+    return plan_install(replace(WANTED, **wanted), facts)
 
 
 def wait_of(found: list[steps.Step]) -> steps.WaitReady:
@@ -54,13 +64,13 @@ def wait_of(found: list[steps.Step]) -> steps.WaitReady:
 
 
 def removed(found) -> list[Path]:
-    return [step.path for step in found if isinstance(step, steps.Remove)]
+    return [step.path for step in found if isinstance(step, steps.RemovePath)]
 
 
 def test_an_upgrade_saves_a_snapshot_first_and_keeps_the_copy_that_it_replaces() -> None:
     found = planned(running(OLD))
-    switch = found.index(steps.Write(paths.LAUNCHER, texts.launcher(NEW), 0o755))
-    assert found.index(SNAPSHOT) < found.index(steps.RememberPrevious(str(OLD))) < switch
+    switch = found.index(steps.WriteFile(paths.LAUNCHER, texts.render_launcher(NEW), 0o755))
+    assert found.index(SNAPSHOT) < found.index(steps.RecordRollbackTarget(str(OLD))) < switch
     assert removed(found) == removed(found[found.index(wait_of(found)) :]) == [OLDER]
     assert SNAPSHOT not in planned(running(OLD), snapshot=False)
     assert SNAPSHOT not in planned(running(OLD, data="agent"))
@@ -71,21 +81,21 @@ def test_a_change_of_settings_keeps_the_snapshot_and_the_earlier_copy() -> None:
     found = planned(running(NEW, OLD), settings="new", old_settings="old")
     assert SNAPSHOT not in found
     assert removed(found) == [OLDER]
-    writes = [step for step in wait_of(found).otherwise if isinstance(step, steps.Write)]
-    assert writes == [steps.Write(paths.SETTINGS, "old", 0o600)]
+    writes = [step for step in wait_of(found).otherwise if isinstance(step, steps.WriteFile)]
+    assert writes == [steps.WriteFile(paths.SETTINGS, "old", 0o600)]
     assert "--rollback" in wait_of(found).advice
 
 
 def test_the_way_back_replaces_the_program_and_no_data() -> None:
     assert wait_of(planned(running(OLD))).otherwise == (
-        steps.Write(paths.LAUNCHER, texts.launcher(OLD), 0o755),
-        steps.Write(paths.COMMAND, texts.launcher(OLD), 0o755),
-        steps.Write(paths.UNIT, "the old unit"),
-        steps.Run(("systemctl", "daemon-reload")),
-        steps.RememberPrevious(str(OLDER)),
-        steps.Restart(paths.SERVICE, texts.UP),
+        steps.WriteFile(paths.LAUNCHER, texts.render_launcher(OLD), 0o755),
+        steps.WriteFile(paths.COMMAND, texts.render_launcher(OLD), 0o755),
+        steps.WriteFile(paths.UNIT, "the old unit"),
+        steps.RunCommand(("systemctl", "daemon-reload")),
+        steps.RecordRollbackTarget(str(OLDER)),
+        steps.RestartService(paths.SERVICE, texts.UP),
         steps.WaitReady(),
-        steps.Remove(NEW),
+        steps.RemovePath(NEW),
     )
 
 
@@ -102,14 +112,16 @@ def test_a_master_does_not_go_back_to_a_copy_that_cannot_read_its_store() -> Non
     upgraded = running(NEW, OLD)
     assert upgrade.rollback_target(upgraded) == OLD
     with pytest.raises(ConfigError, match="cannot read the store"):
-        upgrade.rollback_target(replace(upgraded, releases={NEW: Release("0.3.0", "", 2)}))
+        upgrade.rollback_target(replace(upgraded, releases={NEW: InstalledRelease("0.3.0", "", 2)}))
 
 
 def test_rollback_on_etcd_needs_a_release_that_runs_on_etcd() -> None:
     on_etcd = replace(running(NEW, OLD), on_etcd=True)
-    assert upgrade.rollback_target(replace(on_etcd, releases={OLD: Release("0.3.0")})) == OLD
+    assert (
+        upgrade.rollback_target(replace(on_etcd, releases={OLD: InstalledRelease("0.3.0")})) == OLD
+    )
     with pytest.raises(ConfigError, match="etcd#leave-etcd"):
-        upgrade.rollback_target(replace(on_etcd, releases={OLD: Release("0.2.0")}))
+        upgrade.rollback_target(replace(on_etcd, releases={OLD: InstalledRelease("0.2.0")}))
 
 
 @pytest.mark.parametrize("installed", [Installed(), running(NEW, ""), running(NEW, "/removed")])
@@ -120,9 +132,9 @@ def test_a_rollback_needs_an_earlier_copy(installed: Installed) -> None:
 
 def test_a_rollback_keeps_the_snapshot_from_before_the_upgrade() -> None:
     given, installed = ["install", "--rollback", "--timeout=9"], running(NEW, OLD)
-    command = [*upgrade.command_of(OLD), "install", "--timeout=9"]
+    command = [*upgrade.wherry_command_in(OLD), "install", "--timeout=9"]
     assert upgrade.rollback_command(installed, OLD, given) == command
-    installed = replace(installed, releases={OLD: Release("0.2.0")})
+    installed = replace(installed, releases={OLD: InstalledRelease("0.2.0")})
     assert upgrade.rollback_command(installed, OLD, given) == [*command, "--no-snapshot"]
 
 
@@ -135,38 +147,40 @@ def test_the_data_format_is_raised_with_the_stores_formats() -> None:
 @pytest.mark.parametrize(
     ("name", "keeps_ending", "failed_before", "strict", "verdict"),
     [
-        ("apiserver", True, False, False, Verdict(failed="apiserver")),
-        ("apiserver", False, False, True, Verdict("apiserver: no answer")),
-        ("apiserver", True, True, True, Verdict("apiserver: no answer")),
-        ("dns", True, False, True, Verdict(failed="dns")),
-        ("dns", True, False, False, Verdict()),
-        ("dns", True, True, True, Verdict()),
-        ("addon-helm", True, False, True, Verdict()),
+        ("apiserver", True, False, False, ReadinessVerdict(failed="apiserver")),
+        ("apiserver", False, False, True, ReadinessVerdict("apiserver: no answer")),
+        ("apiserver", True, True, True, ReadinessVerdict("apiserver: no answer")),
+        ("dns", True, False, True, ReadinessVerdict(failed="dns")),
+        ("dns", True, False, False, ReadinessVerdict()),
+        ("dns", True, True, True, ReadinessVerdict()),
+        ("addon-helm", True, False, True, ReadinessVerdict()),
     ],
 )
 def test_only_a_process_that_newly_keeps_ending_fails_a_start(
     name, keeps_ending, failed_before, strict, verdict
 ) -> None:
-    readiness = Readiness([name] if failed_before else [], strict=strict)
+    readiness = ReadinessTracker([name] if failed_before else [], strict=strict)
     answers, problems = {"store": None, name: "no answer"}, [name] if keeps_ending else []
-    assert not readiness.judge(answers, problems, 0).failed
-    assert readiness.judge(answers, problems, 3600) == verdict
+    assert not readiness.evaluate_poll(answers, problems, 0).failed
+    assert readiness.evaluate_poll(answers, problems, 3600) == verdict
 
 
 def test_a_process_that_recovers_gets_its_time_again() -> None:
-    readiness = Readiness([], strict=True)
-    readiness.judge({"store": None, "agent": "no answer"}, ["agent"], 0)
-    readiness.judge({"store": "no leader", "agent": None}, ["agent"], 1)
-    assert not readiness.judge({"agent": "no answer"}, ["agent"], FAILING_S + 1).failed
+    readiness = ReadinessTracker([], strict=True)
+    readiness.evaluate_poll({"store": None, "agent": "no answer"}, ["agent"], 0)
+    readiness.evaluate_poll({"store": "no leader", "agent": None}, ["agent"], 1)
+    assert not readiness.evaluate_poll({"agent": "no answer"}, ["agent"], FAILING_S + 1).failed
 
 
 @pytest.mark.parametrize(
     ("runtime", "at_once"), [("cri", {"overlay", "agent", "proxy", "dns"}), ("hollow", set())]
 )
 def test_a_masters_node_starts_without_the_api_server(runtime: str, at_once: set[str]) -> None:
-    host = Host("m", "192.0.2.1")
+    host = ClusterHost("m", "192.0.2.1")
     roles = frozenset({"master", "node"})
-    machine = processes.Machine(host, paths.DATA, processes.PORTS, roles, runtime, masters=(host,))
-    found = processes.plan(machine)
+    machine = processes.MachineConfig(
+        host, paths.DATA, processes.PORTS, roles, runtime, masters=(host,)
+    )
+    found = processes.plan_processes(machine)
     assert {each.name for each in found if not each.after} == {"store", "apiserver", *at_once}
     assert {each.name for each in found if "apiserver" in each.uses} == at_once

@@ -24,7 +24,7 @@ from wherry.host.file import MemoryFile
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
 from wherry.overlay.devices import Underlay
-from wherry.overlay.diff import Tables
+from wherry.overlay.diff import ForwardingTables
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.plan import HostOptions
@@ -65,7 +65,7 @@ class Wire:
         self.pinged.add(str(address))
         return size <= self.mtu
 
-    async def datagram(self, address, *, offload):
+    async def probe_udp(self, address, *, offload):
         return True
 
 
@@ -159,9 +159,9 @@ def test_the_host_is_complete_before_containerd_is_told() -> None:
         api, clock = await configured()
         host = Host(1)
         overlay = host.overlay(api, clock)
-        assert overlay.not_ready()
+        assert overlay.not_ready_reason()
         async with running(overlay):
-            await eventually(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready_reason() is None)
             assert host.kernel.forwarding
             assert host.kernel.tunnels[4].mtu == 1450
             assert host.kernel.bridge is not None
@@ -259,7 +259,7 @@ def test_a_host_that_boots_while_every_master_is_dead_programs_what_it_knew() ->
         one.iptables = FakeIptables()
         overlay = one.overlay(api, clock)
         async with running(overlay):
-            await eventually(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready_reason() is None)
             assert (one.kernel.tables[4], one.files.cni.load()) == before
             await asyncio.sleep(600)
             api.dead = False
@@ -277,7 +277,7 @@ def test_drift_is_repaired_and_failures_are_retried() -> None:
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await eventually(lambda: len(one.routes) == 1)
             wanted = one.kernel.tables[4]
-            one.kernel.tables[4] = Tables({}, {}, {})
+            one.kernel.tables[4] = ForwardingTables({}, {}, {})
             one.iptables.chains[Chain("nat", "FLANNEL-POSTRTG")].clear()
             one.kernel.broken = True
             await asyncio.sleep(300)
@@ -357,7 +357,7 @@ def test_a_refusal_to_show_the_subnet_does_not_stop_the_host() -> None:
         host = Host(1)
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await eventually(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready_reason() is None)
             assert len(api.objects(kinds.SUBNET_LEASE)) == 1
 
     run(main())
@@ -369,7 +369,7 @@ def test_own_subnet_is_never_routed() -> None:
         host = Host(1)
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await eventually(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready_reason() is None)
             assert IPv4Network("10.244.1.0/24") not in host.kernel.tables[4].routes
 
     run(main())
@@ -502,7 +502,7 @@ def test_a_host_without_ipv6_in_a_dual_stack_network_says_why_it_is_not_ready() 
         del host.kernel.underlays[6]
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await eventually(lambda: "no IPv6 address" in overlay.not_ready())
+            await eventually(lambda: "no IPv6 address" in overlay.not_ready_reason())
         assert api.objects(kinds.SUBNET_LEASE) == []
 
     run(main())

@@ -12,19 +12,19 @@ from msgspec.structs import replace
 from wherry.api.objects import ObjectMeta
 from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import (
-    Delete,
+    DeleteEntry,
     Entry,
     Fdb,
+    ForwardingTables,
     Neigh,
     Op,
-    Put,
-    Route,
-    Tables,
+    PutEntry,
+    SubnetRoute,
     desired_tables,
     diff,
 )
 from wherry.overlay.lease import BackendData, SubnetLease
-from wherry.overlay.network import Backend, NetworkConfig, parse_network
+from wherry.overlay.network import BackendConfig, NetworkConfig, parse_network
 from wherry.overlay.peers import find_peers
 
 OWN = IPv4Network("10.244.0.0/24")
@@ -49,15 +49,15 @@ def lease(
     )
 
 
-def tables(*leases: SubnetLease, backend: Backend | None = None) -> Tables:
-    return desired_tables(find_peers(leases, PODS, OWN, UNDERLAY, backend or Backend())[0])
+def tables(*leases: SubnetLease, backend: BackendConfig | None = None) -> ForwardingTables:
+    return desired_tables(find_peers(leases, PODS, OWN, UNDERLAY, backend or BackendConfig())[0])
 
 
 def named(name: str) -> SubnetLease:
     return replace(lease(4), metadata=ObjectMeta(name=name))
 
 
-def entries(node: int, mac: int | None = None) -> tuple[Fdb, Neigh, Route]:
+def entries(node: int, mac: int | None = None) -> tuple[Fdb, Neigh, SubnetRoute]:
     wanted = tables(lease(node, mac))
     return (*wanted.fdb.values(), *wanted.neigh.values(), *wanted.routes.values())  # type: ignore[return-value]  # one of each
 
@@ -75,13 +75,13 @@ OLD, NEW = entries(2), entries(2, mac=0xFF)
 CASES = [
     Case("nothing to do", (lease(1),), (lease(1),), ()),
     Case("own lease is never programmed", (lease(0),), (), ()),
-    Case("a node joins: bottom-up", (lease(2),), (), tuple(Put(e) for e in OLD)),
-    Case("a node leaves: top-down", (), (lease(2),), tuple(Delete(e) for e in OLD[::-1])),
+    Case("a node joins: bottom-up", (lease(2),), (), tuple(PutEntry(e) for e in OLD)),
+    Case("a node leaves: top-down", (), (lease(2),), tuple(DeleteEntry(e) for e in OLD[::-1])),
     Case(
         "a tunnel endpoint is recreated: the route stays up",
         (lease(2, mac=0xFF),),
         (lease(2),),
-        (Put(NEW[0]), Put(NEW[1]), Delete(OLD[0])),
+        (PutEntry(NEW[0]), PutEntry(NEW[1]), DeleteEntry(OLD[0])),
     ),
 ]
 
@@ -92,7 +92,7 @@ def test_diff(case: Case) -> None:
 
 
 def test_from_tunnel_to_host_gw_the_route_is_replaced_before_its_tunnel_goes() -> None:
-    direct = tables(lease(2, backend="host-gw"), backend=Backend(type="host-gw"))
+    direct = tables(lease(2, backend="host-gw"), backend=BackendConfig(type="host-gw"))
     ops = diff(direct, tables(lease(2)))
     assert [type(op).__name__ + type(op.entry).__name__ for op in ops] == [
         "PutRoute",
@@ -104,14 +104,14 @@ def test_from_tunnel_to_host_gw_the_route_is_replaced_before_its_tunnel_goes() -
 @pytest.mark.parametrize(
     ("backend", "peer", "direct"),
     [
-        (Backend(), lease(2), False),
-        (Backend(direct_routing=True), lease(2), True),
-        (Backend(direct_routing=True), lease(2, ip="203.0.113.2"), False),
-        (Backend(type="host-gw"), lease(2, backend="host-gw"), True),
+        (BackendConfig(), lease(2), False),
+        (BackendConfig(direct_routing=True), lease(2), True),
+        (BackendConfig(direct_routing=True), lease(2, ip="203.0.113.2"), False),
+        (BackendConfig(type="host-gw"), lease(2, backend="host-gw"), True),
     ],
     ids=["vxlan", "direct routing on one segment", "direct routing elsewhere", "host-gw"],
 )
-def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: bool) -> None:
+def test_which_way_packets_take(backend: BackendConfig, peer: SubnetLease, direct: bool) -> None:
     (route,) = tables(peer, backend=backend).routes.values()
     assert route.direct is direct
 
@@ -158,7 +158,7 @@ def test_a_peer_that_cannot_be_reached_is_named_and_harms_no_other(
     backend: str, peer: SubnetLease, why: str
 ) -> None:
     good = lease(3, backend=backend)
-    peers, refused = find_peers([peer, good], PODS, OWN, UNDERLAY, Backend(type=backend))
+    peers, refused = find_peers([peer, good], PODS, OWN, UNDERLAY, BackendConfig(type=backend))
     assert [found.subnet for found in peers] == [IPv4Network("10.244.3.0/24")]
     (sentence,) = refused
     assert why in sentence
@@ -166,7 +166,7 @@ def test_a_peer_that_cannot_be_reached_is_named_and_harms_no_other(
 
 # --- properties -------------------------------------------------------------
 
-backends = st.sampled_from([Backend(), Backend(direct_routing=True)])
+backends = st.sampled_from([BackendConfig(), BackendConfig(direct_routing=True)])
 clusters = st.builds(
     lambda leases, backend: tables(*leases, backend=backend),
     st.lists(
@@ -182,29 +182,29 @@ clusters = st.builds(
 )
 
 
-def after(start: Tables, ops: Iterable[Op]) -> Tables:
+def after(start: ForwardingTables, ops: Iterable[Op]) -> ForwardingTables:
     """Model of the kernel: keyed tables, put replaces, delete needs the entry."""
-    end = Tables(dict(start.fdb), dict(start.neigh), dict(start.routes))
+    end = ForwardingTables(dict(start.fdb), dict(start.neigh), dict(start.routes))
     for op in ops:
         table, key = _place(end, op.entry)
-        if isinstance(op, Put):
+        if isinstance(op, PutEntry):
             table[key] = op.entry
         else:
             del table[key]
     return end
 
 
-def _place(where: Tables, entry: Entry) -> tuple[dict[object, Entry], object]:
+def _place(where: ForwardingTables, entry: Entry) -> tuple[dict[object, Entry], object]:
     match entry:
         case Fdb(mac=mac):
             return where.fdb, mac  # type: ignore[return-value]  # one untyped seam for three tables
         case Neigh(ip=ip):
             return where.neigh, ip  # type: ignore[return-value]
-        case Route(dst=dst):
+        case SubnetRoute(dst=dst):
             return where.routes, dst  # type: ignore[return-value]
 
 
-def is_connected(state: Tables) -> bool:
+def is_connected(state: ForwardingTables) -> bool:
     return all(
         route.direct
         or (route.gateway in state.neigh and state.neigh[route.gateway].mac in state.fdb)
@@ -213,17 +213,21 @@ def is_connected(state: Tables) -> bool:
 
 
 @given(desired=clusters, actual=clusters)
-def test_applying_the_diff_gives_what_was_desired(desired: Tables, actual: Tables) -> None:
+def test_applying_the_diff_gives_what_was_desired(
+    desired: ForwardingTables, actual: ForwardingTables
+) -> None:
     assert after(actual, diff(desired, actual)) == desired
 
 
 @given(state=clusters)
-def test_diff_of_equals_is_empty(state: Tables) -> None:
+def test_diff_of_equals_is_empty(state: ForwardingTables) -> None:
     assert diff(state, state) == []
 
 
 @given(desired=clusters, actual=clusters)
-def test_every_prefix_keeps_routes_connected(desired: Tables, actual: Tables) -> None:
+def test_every_prefix_keeps_routes_connected(
+    desired: ForwardingTables, actual: ForwardingTables
+) -> None:
     """A crash between any two operations leaves no route that drops packets in silence."""
     ops = diff(desired, actual)
     for done in range(len(ops) + 1):

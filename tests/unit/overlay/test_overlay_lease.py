@@ -15,18 +15,18 @@ from wherry.overlay.devices import vtep_mac
 from wherry.overlay.lease import (
     LIFETIME_S,
     Choice,
-    Exhausted,
-    Keep,
+    KeepLease,
     SubnetLease,
-    Take,
+    SubnetsExhausted,
+    TakeSubnet,
     allocate,
     lease_attributes,
     lease_name,
     lease_object,
-    parse_name,
+    parse_lease_name,
     renewal_due,
 )
-from wherry.overlay.network import Backend, NetworkConfig, parse_network
+from wherry.overlay.network import BackendConfig, NetworkConfig, parse_network
 
 NOW = 1_790_000_000.0
 SMALL = parse_network(NetworkConfig(network="10.244.0.0/22"))  # subnets 1, 2 and 3
@@ -56,51 +56,51 @@ class Case:
 
 OTHERS = (held(1, "a"), held(2, "b"), held(3, "c"))
 CASES = [
-    Case("the lowest free one", (held(1, "other"),), Take(subnet(2))),
-    Case("my own, though a lower one is free", (held(3, "me"),), Keep(held(3, "me"))),
-    Case("what I had before, if it is free", (), Take(subnet(3)), preferred=(subnet(3),)),
+    Case("the lowest free one", (held(1, "other"),), TakeSubnet(subnet(2))),
+    Case("my own, though a lower one is free", (held(3, "me"),), KeepLease(held(3, "me"))),
+    Case("what I had before, if it is free", (), TakeSubnet(subnet(3)), preferred=(subnet(3),)),
     Case(
         "not what I had before, if another has it now",
         (held(1, "other"),),
-        Take(subnet(2)),
+        TakeSubnet(subnet(2)),
         preferred=(subnet(1),),
     ),
-    Case("not what is outside of the network", (), Take(subnet(1)), preferred=(subnet(9),)),
+    Case("not what is outside of the network", (), TakeSubnet(subnet(1)), preferred=(subnet(9),)),
     Case(
         "what my host had under a name that is gone",
         (held(2, "renamed", ip="192.0.2.1"),),
-        Take(subnet(2), held(2, "renamed", ip="192.0.2.1")),
+        TakeSubnet(subnet(2), held(2, "renamed", ip="192.0.2.1")),
     ),
     Case(
         "not what has my address under a name that exists",
         (held(1, "other", ip="192.0.2.1"),),
-        Take(subnet(2)),
+        TakeSubnet(subnet(2)),
     ),
     Case(
         "never one of flanneld, which states no end",
         (*OTHERS[:2], held(3, "", expires_s=-NOW)),
-        Exhausted(3),
+        SubnetsExhausted(3),
     ),
-    Case("none: all nodes may return", OTHERS, Exhausted(3), nodes=("me",)),
+    Case("none: all nodes may return", OTHERS, SubnetsExhausted(3), nodes=("me",)),
     Case(
         "the longest expired one of a node that is gone",
         (held(1, "a"), held(2, "b", expires_s=-5), held(3, "c", expires_s=-9)),
-        Take(subnet(3), held(3, "c", expires_s=-9)),
+        TakeSubnet(subnet(3), held(3, "c", expires_s=-9)),
     ),
     Case(
         "never an expired one of a node that exists",
         (held(1, "a"), held(2, "other", expires_s=-5), held(3, "c")),
-        Exhausted(3),
+        SubnetsExhausted(3),
     ),
     Case(
         "a lease of another length blocks what it overlaps",
         (SubnetLease(metadata=ObjectMeta(name="10.244.0.0-23"), node="old"),),
-        Take(subnet(2)),
+        TakeSubnet(subnet(2)),
     ),
     Case(
         "a lease of mine outside of the network is not kept",
         (held(9, "me"),),
-        Take(subnet(1)),
+        TakeSubnet(subnet(1)),
     ),
 ]
 
@@ -137,12 +137,12 @@ def test_a_choice_never_takes_what_is_in_use(
         now=NOW,
     )
     match choice:
-        case Take(chosen, None):
-            assert chosen not in {parse_name(lease.metadata.name)[0] for lease in leases}
-            assert SMALL.leases(chosen)
-        case Keep(lease):
+        case TakeSubnet(chosen, None):
+            assert chosen not in {parse_lease_name(lease.metadata.name)[0] for lease in leases}
+            assert SMALL.is_leasable(chosen)
+        case KeepLease(lease):
             assert lease.node == "me"
-        case Exhausted():
+        case SubnetsExhausted():
             assert {1, 2, 3} <= set(taken)
         case _:
             pytest.fail(f"nothing has expired here: {choice}")
@@ -163,7 +163,10 @@ def test_default_network_is_flannels() -> None:
         (NetworkConfig(network="10.244.0.0/24"), "SubnetLen must be 25 to 30"),
         (NetworkConfig(subnet_min="10.245.0.0"), "SubnetMin 10.245.0.0 is not a subnet"),
         (NetworkConfig(subnet_max="x"), "SubnetMax"),
-        (NetworkConfig(backend=Backend(type="udp")), "vxlan or host-gw or wireguard, not 'udp'"),
+        (
+            NetworkConfig(backend=BackendConfig(type="udp")),
+            "vxlan or host-gw or wireguard, not 'udp'",
+        ),
     ],
 )
 def test_a_configuration_that_cannot_work_is_refused(config: NetworkConfig, why: str) -> None:
@@ -209,7 +212,7 @@ def test_hardware_addresses_are_local_unicast() -> None:
 
 def test_dual_stack_needs_both_subnets_free_and_ends_with_the_smaller_range() -> None:
     network = parse_network(NetworkConfig(enable_ipv6=True, ipv6_network="fd00::/62"))
-    assert lease_name(network.paired(subnet(2))) == "10.244.2.0-24&fd00:0:0:2::-64"
+    assert lease_name(network.dual_stack_subnets(subnet(2))) == "10.244.2.0-24&fd00:0:0:2::-64"
 
     def choice(*names: str) -> Choice:
         leases = [SubnetLease(metadata=ObjectMeta(name=name)) for name in names]
@@ -218,5 +221,5 @@ def test_dual_stack_needs_both_subnets_free_and_ends_with_the_smaller_range() ->
         )
 
     by_flanneld = "10.244.1.0-24&fd00:0:0:2::-64"  # it pairs them at random
-    assert choice(by_flanneld) == Take(subnet(3))
-    assert choice(by_flanneld, "10.244.3.0-24&fd00:0:0:3::-64") == Exhausted(3)
+    assert choice(by_flanneld) == TakeSubnet(subnet(3))
+    assert choice(by_flanneld, "10.244.3.0-24&fd00:0:0:3::-64") == SubnetsExhausted(3)

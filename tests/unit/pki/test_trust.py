@@ -4,7 +4,7 @@ import pytest
 
 from support.pki.authority import Authority
 from wherry.pki.certificates import BACKDATE_S
-from wherry.pki.trust import Authorities, read
+from wherry.pki.trust import ClientCaBundle, parse_certificates
 
 NOW = 1_790_000_000.0
 ROOT = Authority("root", now_s=NOW)
@@ -62,8 +62,8 @@ JOE_OF_MALLORY = MALLORY.issue("joe", lasts_s=100).certificate
 def test_until_when_a_certificate_counts(
     chain: list[bytes], believed: list[Authority], after_s: float, until_s: float | None
 ) -> None:
-    authorities = Authorities(b"".join(one.pem for one in believed))
-    until = authorities.until(read(b"".join(chain)), NOW + after_s)
+    authorities = ClientCaBundle(b"".join(one.pem for one in believed))
+    until = authorities.trusted_until(parse_certificates(b"".join(chain)), NOW + after_s)
     assert until == (None if until_s is None else NOW + until_s)
 
 
@@ -73,9 +73,9 @@ def test_until_when_a_certificate_counts(
 )
 def test_what_cannot_be_read(text: bytes) -> None:
     with pytest.raises(ValueError, match=r"\w"):
-        Authorities(text)
+        ClientCaBundle(text)
 
 
 def test_a_file_may_say_what_it_holds() -> None:
     file = b"0 of 2026\n" + ROOT.pem + b"\n# of 2025\n" + OTHER.pem
-    assert Authorities(file).until(read(JOE), NOW) == NOW + 100
+    assert ClientCaBundle(file).trusted_until(parse_certificates(JOE), NOW) == NOW + 100

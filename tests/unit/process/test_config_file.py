@@ -11,13 +11,17 @@ import yaml
 from wherry.agent.images.registries import Registries
 from wherry.api.errors import ConfigError
 from wherry.apiserver.admission.config import AdmissionFlags
-from wherry.apiserver.audit.policy import Policy
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.audit.policy import AuditPolicy
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine.machine_file import parse_machine
 from wherry.machine.masters.cluster_file import parse_cluster_file
 from wherry.machine.settings.files import set_flags
 from wherry.process.config_file import parse_config, read_config
-from wherry.scheduler.config.configuration import decode, published, read_document
+from wherry.scheduler.config.configuration import (
+    decode_configuration,
+    published_configuration,
+    read_document,
+)
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.system.text import read_text
 
@@ -78,15 +82,18 @@ configs:
 def scheduler(path: Path) -> list[str]:
     """Return the profiles as `wherry why` finds them in the scheduler's Lease."""
     found = read_document(read_text(path))
-    [profile] = profiles_of(decode(found))
-    assert decode(found).leader_election.leader_elect is False
+    [profile] = profiles_of(decode_configuration(found))
+    assert decode_configuration(found).leader_election.leader_elect is False
     return [
-        each.name for each in profiles_of(decode(read_document(published(found, profile.name))))
+        each.name
+        for each in profiles_of(
+            decode_configuration(read_document(published_configuration(found, profile.name)))
+        )
     ]
 
 
 def registries(path: Path) -> object:
-    config = parse_config(path.read_bytes(), Registries).config("a.test")
+    config = parse_config(path.read_bytes(), Registries).host_config("a.test")
     return config.auth.username, config.auth.password, config.tls.insecure_skip_verify
 
 
@@ -98,15 +105,15 @@ def machine(path: Path) -> object:
 
 
 FILES: dict[str, tuple[str, Callable[[Path], Any], Any]] = {
-    "audit": (POLICY, lambda p: read_config(p, Policy).rules[0].users, {"007", "no", "🚀"}),
+    "audit": (POLICY, lambda p: read_config(p, AuditPolicy).rules[0].users, {"007", "no", "🚀"}),
     "encryption": (
         ENCRYPTION,
-        lambda p: Encryption(p).wanted(b"/registry/secrets/a/b"),
+        lambda p: EncryptionPolicy(p).write_prefix(b"/registry/secrets/a/b"),
         b"k8s:enc:aesgcm:v1:2026.10:",
     ),
     "admission": (
         ADMISSION,
-        lambda p: AdmissionFlags(admission_control_config_file=p).config().configurations,
+        lambda p: AdmissionFlags(admission_control_config_file=p).load_config().configurations,
         {"PodSecurity": {"exemptions": {"namespaces": ["007"]}}},
     ),
     "scheduler": (SCHEDULER, scheduler, ["007"]),
@@ -171,7 +178,7 @@ def test_the_type_of_the_field_decides(tmp_path: Path, kind: str, saved: str) ->
 def test_what_is_refused(tmp_path: Path, text: str, said: str) -> None:
     (tmp_path / "file").write_text(text)
     with pytest.raises(ConfigError) as refused:
-        read_config(tmp_path / "file", Policy)
+        read_config(tmp_path / "file", AuditPolicy)
     assert str(refused.value).startswith(f"cannot use {tmp_path}/file: {said}")
 
 

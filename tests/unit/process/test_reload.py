@@ -14,7 +14,7 @@ from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, identity, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.process.reload import CertificateReload
+from wherry.process.reload import TlsContextReloader
 
 NOW_S = SystemClock().now()
 CA = create_ca("ca", now_s=NOW_S)
@@ -47,7 +47,7 @@ def test_renewed_files_are_used(tmp_path: Path, caplog: pytest.LogCaptureFixture
     files.cert.write_bytes(first.certificate)
     files.key.write_bytes(first.key)
     context = server_context(files, require_client=False)
-    reload = CertificateReload(context, files)
+    reload = TlsContextReloader(context, files)
     reload.check()
     assert shown_by(context) == "first"
     renew(files.key, second.key)

@@ -1,11 +1,11 @@
 """In which order children are stopped, and how often they are asked whether they serve."""
 
-from wherry.process.supervisor import Child, probe_delay_s, stop_order
+from wherry.process.supervisor import ChildSpec, probe_delay_s, stop_order
 
 
 def test_clients_then_the_api_server_then_the_store() -> None:
-    def child(name: str, after: tuple[str, ...] = (), uses: tuple[str, ...] = ()) -> Child:
-        return Child(name, [], None, after=after, uses=uses)
+    def child(name: str, after: tuple[str, ...] = (), uses: tuple[str, ...] = ()) -> ChildSpec:
+        return ChildSpec(name, [], None, after=after, uses=uses)
 
     children = [
         child("store"),

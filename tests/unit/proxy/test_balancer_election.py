@@ -3,7 +3,7 @@
 from ipaddress import IPv4Address
 
 from wherry.proxy.balancer.arp import REPLY, REQUEST, Arp, parse
-from wherry.proxy.balancer.election import Election
+from wherry.proxy.balancer.election import ArpElection
 
 POOL = [IPv4Address(f"192.0.2.{n}") for n in range(200, 220)]
 
@@ -13,11 +13,11 @@ class Segment:
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.nodes = [Election(bytes([2, 0, 0, 0, 0, n])) for n in range(3)]
+        self.nodes = [ArpElection(bytes([2, 0, 0, 0, 0, n])) for n in range(3)]
         self.cache: dict[IPv4Address, int] = {}
         self._sent: list[Arp] = []
         for node in self.nodes:
-            node.stand_for(POOL, self.now)
+            node.set_candidate_ips(POOL, self.now)
 
     def run(self, seconds: float, cut: int | None = None) -> dict[IPv4Address, int]:
         """Return the one announcer of each address, which is the one that a client has cached."""
@@ -47,10 +47,10 @@ def test_only_the_addresses_of_a_lost_node_move_and_a_healed_partition_has_one_a
 def test_a_node_that_returns_takes_nothing_back() -> None:
     segment = Segment()
     segment.run(2)
-    segment.nodes[0].stand_for([], segment.now)
+    segment.nodes[0].set_candidate_ips([], segment.now)
     without = segment.run(2)
     assert 0 not in without.values()
-    segment.nodes[0].stand_for(POOL, segment.now)
+    segment.nodes[0].set_candidate_ips(POOL, segment.now)
     assert segment.run(10) == without
 
 

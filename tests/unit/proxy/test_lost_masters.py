@@ -9,12 +9,12 @@ import pytest
 from support.network.fakes import FakeConntrack
 from support.virtual_loop import VirtualClock, run
 from wherry.host.thread import HostError
-from wherry.proxy.lost_masters import LostMasters
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.lost_masters import LostMasterDisconnector
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 from wherry.proxy.stale import Flow
 from wherry.proxy.syn_ack import syn_ack
 
-MASTERS = {name: Backend(f"192.0.2.{number}", 6443) for number, name in enumerate("abc", 1)}
+MASTERS = {name: ServiceBackend(f"192.0.2.{number}", 6443) for number, name in enumerate("abc", 1)}
 OTHER_SERVICE = Flow("tcp", "10.244.1.2", 40000, "10.96.0.7", 443, *MASTERS["c"])
 
 
@@ -32,7 +32,7 @@ def ended_at(story, conntrack=None):
         return ready.get(server)
 
     async def main():
-        lost = LostMasters(conntrack, probe, VirtualClock())
+        lost = LostMasterDisconnector(conntrack, probe, VirtualClock())
         task = asyncio.create_task(lost.run())
         for second in range(120):
             if second in story:
@@ -41,7 +41,9 @@ def ended_at(story, conntrack=None):
                 answers = answers if isinstance(answers, dict) else dict.fromkeys(answers, 200)
                 ready.update({MASTERS[name]: code for name, code in answers.items()})
                 cluster = tuple(MASTERS[name] for name in endpoints)
-                lost.note([Portal("default/kubernetes", "tcp", "10.96.0.1", 443, cluster=cluster)])
+                lost.record_ports(
+                    [ServicePortal("default/kubernetes", "tcp", "10.96.0.1", 443, cluster=cluster)]
+                )
             await asyncio.sleep(0.5)
             for name, flow in flows.items():
                 if flow not in conntrack.connections:
@@ -88,11 +90,11 @@ def test_a_failure_of_the_kernel_is_retried():
     class FailsOnce(FakeConntrack):
         failed = False
 
-        async def reset(self, flows):
+        async def reset_connections(self, flows):
             if not self.failed:
                 self.failed = True
                 raise HostError("conntrack: no memory")
-            await super().reset(flows)
+            await super().reset_connections(flows)
 
     assert ended_at({0: ("ab", "ab")}, FailsOnce()) == {"c": 15}
 

@@ -15,7 +15,7 @@ from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
-from wherry.host.nft import removal
+from wherry.host.nft import delete_table_script
 from wherry.host.policy_request import ENFORCED, PolicyRequest
 from wherry.host.thread import HostError
 from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
@@ -91,7 +91,7 @@ def test_pods_are_watched_and_rules_written_only_while_there_is_a_policy() -> No
         async with node.running() as enforcer:
             assert await enforcer.enforce(NEW) == ENFORCED
             await asyncio.sleep(100)
-            assert (node.scripts, node.forgotten) == ([removal(TABLE)], [])
+            assert (node.scripts, node.forgotten) == ([delete_table_script(TABLE)], [])
             for _ in range(2):
                 assert (node.api.watched, node.file.data) == ({"NetworkPolicy"}, b"")
                 await create_policy(node.api, "x/deny", "")
@@ -99,7 +99,7 @@ def test_pods_are_watched_and_rules_written_only_while_there_is_a_policy() -> No
                 assert ISOLATED in node.scripts[-1]
                 await node.api.delete(kinds.NETWORK_POLICY, "deny", "x")
                 await asyncio.sleep(5)
-                assert node.scripts[-1] == removal(TABLE)
+                assert node.scripts[-1] == delete_table_script(TABLE)
 
     run(main())
 
@@ -114,7 +114,7 @@ def test_a_pod_waits_for_a_reused_address_and_for_nft() -> None:
             node.broken = True
             await node.api.delete(kinds.POD, "old", "z", grace_s=0)
             await asyncio.sleep(5)
-            assert await enforcer.enforce(NEW) == enforcer.not_ready() == "nft: refused"
+            assert await enforcer.enforce(NEW) == enforcer.not_ready_reason() == "nft: refused"
             node.broken = False
             assert await enforcer.enforce(NEW) == ENFORCED
             assert ISOLATED in node.scripts[-1]

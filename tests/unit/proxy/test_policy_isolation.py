@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.objects.policies import pod, pod_object, policy_object
-from wherry.proxy.policy.addresses import Range, block, contains
-from wherry.proxy.policy.isolation import isolate
-from wherry.proxy.policy.views import NetworkPolicy, Pod, Snapshot
+from wherry.proxy.policy.addresses import IpRange, contains, ip_block_ranges
+from wherry.proxy.policy.isolation import isolated_groups
+from wherry.proxy.policy.views import NetworkPolicy, Pod, PolicySnapshot
 
 PODS = [
     pod("x/a", "10.0.0.1"),
@@ -34,7 +34,9 @@ def isolated(spec: str, namespace: str = "x") -> dict[str, str]:
             for a in group.allowed
             for peer in a.peers
         )
-        for group in isolate(Snapshot([policy], NAMESPACES, PODS), "node-1", ["10.96.0.10"])
+        for group in isolated_groups(
+            PolicySnapshot([policy], NAMESPACES, PODS), "node-1", ["10.96.0.10"]
+        )
     }
 
 
@@ -91,5 +93,5 @@ CIDRS = st.builds("0.0.0.{}/{}".format, st.integers(0, 15), st.integers(28, 32))
 @given(CIDRS, st.lists(CIDRS, max_size=4))
 def test_a_block_has_the_addresses_outside_its_exceptions(cidr: str, holes: list[str]) -> None:
     whole, *parts = ({int(a) for a in ip_network(text, strict=False)} for text in (cidr, *holes))
-    ranges = tuple(block(cidr, holes))
-    assert {n for n in range(17) if contains(ranges, Range(4, n, n))} == whole.difference(*parts)
+    ranges = tuple(ip_block_ranges(cidr, holes))
+    assert {n for n in range(17) if contains(ranges, IpRange(4, n, n))} == whole.difference(*parts)

@@ -20,7 +20,7 @@ from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
-from wherry.proxy.balancer.candidates import Candidates
+from wherry.proxy.balancer.candidates import CandidateIpTracker
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name
@@ -54,7 +54,7 @@ class Node:
 
 
 @asynccontextmanager
-async def running(proxy: Proxy | Candidates) -> AsyncIterator[None]:
+async def running(proxy: Proxy | CandidateIpTracker) -> AsyncIterator[None]:
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(proxy.run())
         try:
@@ -120,7 +120,7 @@ def test_only_chains_that_changed_are_written() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             assert SVC in node.iptables.chains
             node.iptables.inputs.clear()
             raw = slice_of("web", "10.244.1.2", "10.244.1.3")
@@ -188,18 +188,18 @@ def test_a_restart_changes_nothing_with_or_without_masters(kept: int | None) -> 
         node = Node()
         first = node.proxy(api, clock)
         async with running(first):
-            await eventually(lambda: first.not_ready() is None)
+            await eventually(lambda: first.not_ready_reason() is None)
         before = {chain: list(rules) for chain, rules in node.iptables.chains.items()}
         node.iptables.inputs.clear()
         node.checkpoint.data = node.checkpoint.data[:kept]
         orphan = node.proxy(DeadApi(clock), clock)
         async with running(orphan):
             await asyncio.sleep(3600)
-            assert orphan.not_ready()
+            assert orphan.not_ready_reason()
         assert node.iptables.chains == before
         again = node.proxy(api, clock)
         async with running(again):
-            await eventually(lambda: again.not_ready() is None)
+            await eventually(lambda: again.not_ready_reason() is None)
         assert node.iptables.inputs == []
         assert node.iptables.chains == before
 
@@ -223,8 +223,8 @@ def test_nothing_is_touched_before_services_and_endpoints_are_both_known() -> No
         async with running(proxy):
             await asyncio.sleep(290)
             assert node.iptables.inputs == []
-            assert proxy.not_ready()
-            await eventually(lambda: proxy.not_ready() is None)
+            assert proxy.not_ready_reason()
+            await eventually(lambda: proxy.not_ready_reason() is None)
 
     run(main())
 
@@ -235,7 +235,7 @@ def test_drift_is_repaired_and_a_failing_iptables_is_retried() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             wanted = {chain: list(rules) for chain, rules in node.iptables.chains.items()}
             node.iptables.chains[SVC].clear()
             node.iptables.chains[Chain("nat", "PREROUTING")].clear()
@@ -244,11 +244,11 @@ def test_drift_is_repaired_and_a_failing_iptables_is_retried() -> None:
             assert node.iptables.chains == wanted
             node.iptables.broken = True
             await asyncio.sleep(40)
-            assert proxy.not_ready() == "iptables-save: broken"
+            assert proxy.not_ready_reason() == "iptables-save: broken"
             await add_service(api, "more", "10.96.0.6")
             await asyncio.sleep(40)
             node.iptables.broken = False
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             services = node.iptables.chains[Chain("filter", "KUBE-SERVICES")]
             assert any("10.96.0.6" in rule for rule in services)
 
@@ -268,7 +268,7 @@ def test_chains_of_others_are_left_alone() -> None:
         node.iptables.chains.update({chain: list(rules) for chain, rules in foreign.items()})
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             for chain, rules in foreign.items():
                 assert set(rules) <= set(node.iptables.chains[chain])
 
@@ -287,7 +287,7 @@ def test_entries_follow_the_endpoints(protocol: str) -> None:
         node.conntrack.flows = [old]
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             assert node.conntrack.flows == [old]
             raw = slice_of("dns", "10.244.1.3", protocol=protocol.upper())
             await api.update(kinds.ENDPOINT_SLICE, "dns", raw, "default")
@@ -317,7 +317,7 @@ def test_what_gets_no_rules(caplog: pytest.LogCaptureFixture) -> None:
         node.iptables = WithoutSctp()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
         addresses = re.findall(r"([0-9.]+)/32", "".join(node.iptables.inputs))
         assert set(addresses) == {"10.96.0.5", "10.244.1.2"}
         assert "no rules for default/signal: SCTP needs xt_sctp" in caplog.text
@@ -338,7 +338,7 @@ def test_an_unreadable_address_in_a_status_is_not_announced() -> None:
         await api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
         await api.create(kinds.NODE, b'{"metadata": {"name": "here"}}')
         proxy = Node().proxy(api, clock)
-        candidates = Candidates("here", proxy, given.extend, MemoryFile(), "boot")
+        candidates = CandidateIpTracker("here", proxy, given.extend, MemoryFile(), "boot")
         async with running(proxy), running(candidates):
             await eventually(lambda: bool(given))
         assert given == ["192.0.2.9"]
@@ -370,7 +370,7 @@ def test_a_storm_of_changes_is_few_passes() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await eventually(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready_reason() is None)
             node.iptables.inputs.clear()
             for number in range(200):
                 raw = slice_of("web", f"10.244.1.{number + 2}")

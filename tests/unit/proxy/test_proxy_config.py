@@ -2,11 +2,11 @@
 
 import pytest
 
-from wherry.explain.packet.tracer import Packet, Tracer
+from wherry.explain.packet.tracer import IptablesTracer, Packet
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.render import render
 from wherry.proxy.limits import ConntrackLimits
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 
 NODE, SECOND, LOOPBACK = LOCAL = ("192.0.2.1", "198.51.100.1", "127.0.0.1")
 
@@ -25,10 +25,12 @@ NODE, SECOND, LOOPBACK = LOCAL = ("192.0.2.1", "198.51.100.1", "127.0.0.1")
 )
 def test_where_node_ports_are(ranges: tuple[str, ...], localnet: bool, answering: set[str]) -> None:
     config = ProxyConfig("n", node_port_addresses=ranges, localnet=localnet)
-    facts = config.facts("IPv4", [NODE, "fd00::1"])
-    web = Portal("d/web", "tcp", "10.96.0.5", 80, 30080, cluster=(Backend("10.244.1.2", 8080),))
-    empty = Portal("d/empty", "tcp", "10.96.0.6", 80, 30081)
-    tracer = Tracer(render([web, empty], facts), frozenset(LOCAL))
+    facts = config.rule_settings("IPv4", [NODE, "fd00::1"])
+    web = ServicePortal(
+        "d/web", "tcp", "10.96.0.5", 80, 30080, cluster=(ServiceBackend("10.244.1.2", 8080),)
+    )
+    empty = ServicePortal("d/empty", "tcp", "10.96.0.6", 80, 30081)
+    tracer = IptablesTracer(render([web, empty], facts), frozenset(LOCAL))
     for address in LOCAL:
         (served,), (refused,) = (tracer.trace(Packet(address, address, p)) for p in (30080, 30081))
         assert (served.port == 8080) == (refused.verdict == "reject") == (address in answering)

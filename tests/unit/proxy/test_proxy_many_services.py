@@ -6,18 +6,20 @@ import pytest
 
 from support.network.fakes import FakeIptables
 from support.virtual_loop import run
-from wherry.host.iptables import ensure
+from wherry.host.iptables import ensure_chains
 from wherry.host.ruleset import Chain, Jump, RuleSet
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables import proxier as module
 from wherry.proxy.iptables.frame import SERVICES
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 
-FACTS = Facts("10.244.0.0/16")
+FACTS = RuleSettings("10.244.0.0/16")
 PORTALS = [
-    Portal(f"default/s{n}", "tcp", f"10.96.1.{n}", 80, cluster=(Backend("10.244.1.2", 80),))
+    ServicePortal(
+        f"default/s{n}", "tcp", f"10.96.1.{n}", 80, cluster=(ServiceBackend("10.244.1.2", 80),)
+    )
     for n in range(6)
 ]
 
@@ -63,8 +65,8 @@ def test_samples_find_drift_everywhere(iptables: FakeIptables, chain: str, resyn
 def test_other_components_do_not_read_the_chains_of_services(iptables: FakeIptables) -> None:
     own, jump = Chain("nat", "OWN"), Jump(Chain("nat", "OUTPUT"), "-j OWN")
     for rule in ("-j RETURN", "-j ACCEPT"):
-        run(ensure(iptables, RuleSet({own: (rule,)}, (jump,)), owned=("OWN",)))
+        run(ensure_chains(iptables, RuleSet({own: (rule,)}, (jump,)), owned=("OWN",)))
         assert iptables.chains[own] == [rule]
     assert iptables.save.await_count == 1
-    run(ensure(iptables, RuleSet({}), owned=("OWN",)))
+    run(ensure_chains(iptables, RuleSet({}), owned=("OWN",)))
     assert iptables.chains == FakeIptables().chains

@@ -8,7 +8,7 @@ import pytest
 
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service, ServiceStatus
 from wherry.proxy.conflicts import without_conflicts
-from wherry.proxy.portal import Backend, Portal, portals
+from wherry.proxy.portal import ServiceBackend, ServicePortal, build_service_ports
 from wherry.proxy.stale import Flow, stale_flows
 
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2"}
@@ -49,8 +49,8 @@ def endpoints(*found: tuple[str, str, dict[str, bool]], **extra: object) -> Endp
     return msgspec.convert(raw, EndpointSlice)
 
 
-def one_portal(of: Service, *slices: EndpointSlice) -> Portal:
-    (found,) = portals(of, slices, node="here")
+def one_portal(of: Service, *slices: EndpointSlice) -> ServicePortal:
+    (found,) = build_service_ports(of, slices, node="here")
     return found
 
 
@@ -123,7 +123,7 @@ def hinted(
     ],
 )
 def test_hints_choose_near_endpoints(found: list[dict[str, object]], near: str) -> None:
-    (portal,) = portals(service(), [endpoints(endpoints=found)], node="here", zone="z")
+    (portal,) = build_service_ports(service(), [endpoints(endpoints=found)], node="here", zone="z")
     assert "".join(NAMES[b.address] for b in portal.cluster) == near
     ready = {NAMES[e["addresses"][0]] for e in found if e["conditions"]["ready"]}  # type: ignore[index]
     assert {NAMES[b.address] for b in portal.far} == ready - set(near)
@@ -140,7 +140,7 @@ def test_slices_are_merged_and_strangers_ignored() -> None:
         endpoints(("10.0.0.5", "here", READY), ports=[{"name": "http", "port": 70000}]),
         endpoints(("10.0.0.06", "here", READY), ("10.0.0.7\n", "here", READY)),
     )
-    assert found.cluster == (Backend("10.0.0.1", 8080), Backend("10.0.0.2", 8080))
+    assert found.cluster == (ServiceBackend("10.0.0.1", 8080), ServiceBackend("10.0.0.2", 8080))
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_slices_are_merged_and_strangers_ignored() -> None:
     ids=["headless", "not allocated yet", "external name", "IPv6"],
 )
 def test_services_without_an_address_have_no_portal(spec: dict[str, str]) -> None:
-    assert portals(service(**spec), [], node="here") == []
+    assert build_service_ports(service(**spec), [], node="here") == []
 
 
 def test_each_family_has_its_own_addresses_in_canonical_form() -> None:
@@ -158,7 +158,7 @@ def test_each_family_has_its_own_addresses_in_canonical_form() -> None:
         endpoints(("10.0.0.1", "here", READY)),
         endpoints(("fd00:0::01", "here", READY), ("fe80::1%x", "here", READY), addressType="IPv6"),
     ]
-    (found,) = portals(dual, slices, node="here", family="IPv6")
+    (found,) = build_service_ports(dual, slices, node="here", family="IPv6")
     assert (found.cluster_ip, found.external_ips) == ("fd00::5", ("fd00::2",))
     assert list(map(str, found.cluster)) == ["[fd00::1]:8080"]
 
@@ -202,14 +202,16 @@ def test_source_ranges_by_field_or_annotation(ranges: list[str], want: object) -
 
 def test_an_address_and_port_belong_to_one_service() -> None:
     given = [
-        Portal("d/a", "tcp", "10.96.0.1", 80, external_ips=("10.96.0.2", "192.0.2.1", "192.0.2.2")),
-        Portal("d/b", "tcp", "10.96.0.2", 80, balancer_ips=("192.0.2.1",)),
-        Portal("d/c", "tcp", "10.96.0.3", 80, external_ips=("192.0.2.2",)),
-        Portal("d/d", "udp", "10.96.0.4", 80, external_ips=("192.0.2.2",)),
+        ServicePortal(
+            "d/a", "tcp", "10.96.0.1", 80, external_ips=("10.96.0.2", "192.0.2.1", "192.0.2.2")
+        ),
+        ServicePortal("d/b", "tcp", "10.96.0.2", 80, balancer_ips=("192.0.2.1",)),
+        ServicePortal("d/c", "tcp", "10.96.0.3", 80, external_ips=("192.0.2.2",)),
+        ServicePortal("d/d", "udp", "10.96.0.4", 80, external_ips=("192.0.2.2",)),
     ]
     want = {"d/a": ("192.0.2.2",), "d/b": ("192.0.2.1",), "d/c": (), "d/d": ("192.0.2.2",)}
     for order in (given, given[::-1]):
-        assert {p.name: p.outer_ips for p in without_conflicts(order)} == want
+        assert {p.name: p.external_and_lb_ips for p in without_conflicts(order)} == want
 
 
 @pytest.mark.parametrize(
@@ -241,8 +243,8 @@ def test_what_a_portal_says(spec: dict[str, object], attribute: str, want: objec
 
 # --- stale entries ----------------------------------------------------------
 
-DNS = Portal(
-    "d/dns", "udp", "10.96.0.53", 53, node_port=30053, cluster=(Backend("10.244.1.2", 5353),)
+DNS = ServicePortal(
+    "d/dns", "udp", "10.96.0.53", 53, node_port=30053, cluster=(ServiceBackend("10.244.1.2", 5353),)
 )
 LOCAL = frozenset({"192.0.2.1"})
 CIDR = IPv4Network("10.96.0.0/12")
@@ -272,7 +274,7 @@ def test_stale_flows(entry: Flow, stale: bool) -> None:
     assert found == ([entry] if stale else [])
 
 
-WEB = Portal("d/web", "tcp", "10.96.0.53", 53, cluster=(Backend("10.244.1.2", 8080),))
+WEB = ServicePortal("d/web", "tcp", "10.96.0.53", 53, cluster=(ServiceBackend("10.244.1.2", 8080),))
 
 
 def test_each_protocol_of_one_address_has_its_own_endpoints() -> None:
@@ -292,7 +294,7 @@ def test_entries_to_an_address_that_was_taken_away_are_stale() -> None:
 
 
 def test_without_endpoints_every_entry_is_stale() -> None:
-    empty = Portal("d/dns", "udp", "10.96.0.53", 53)
+    empty = ServicePortal("d/dns", "udp", "10.96.0.53", 53)
     entry = flow("10.96.0.53", 53, "10.244.1.2")
     assert stale_flows([entry], [empty], local_addresses=LOCAL, service_cidrs=[CIDR]) == [entry]
 
@@ -303,5 +305,5 @@ def test_ports_times_endpoints_have_a_bound() -> None:
     one = msgspec.convert(
         {"addressType": "IPv4", "ports": ports, "endpoints": endpoints}, EndpointSlice
     )
-    found = portals(service(ports=ports), [one], node="n60")
+    found = build_service_ports(service(ports=ports), [one], node="n60")
     assert {(len(each.cluster), len(each.local)) for each in found} == {(50, 1)}

@@ -8,31 +8,39 @@ from hypothesis import strategies as st
 
 from support.network.fakes import FakeIptables
 from support.search import sized
-from wherry.explain.packet.tracer import Outcome, Packet, Tracer
+from wherry.explain.packet.tracer import IptablesTracer, Packet, PacketFate
 from wherry.host.ruleset import RuleSet, diff
-from wherry.proxy.config import Facts
-from wherry.proxy.iptables.render import PortalRules, chain_name, combine, probability, render
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.iptables.render import (
+    ServicePortRules,
+    chain_name,
+    combine,
+    format_probability,
+    render,
+)
 from wherry.proxy.nftables.render import chain_suffix
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 
 NODE = "192.0.2.1"
 LOCAL = frozenset({NODE, "10.244.1.0", "10.244.1.1"})
 PODS = IPv4Network("10.244.0.0/16")
-FACTS = Facts(cluster_cidr=str(PODS))
+FACTS = RuleSettings(cluster_cidr=str(PODS))
 POD, OTHER_NODE, OUTSIDE = "10.244.7.7", "192.0.2.2", "203.0.113.5"
-A, B, C = (Backend(f"10.244.{n}.5", 8080) for n in (1, 2, 3))
+A, B, C = (ServiceBackend(f"10.244.{n}.5", 8080) for n in (1, 2, 3))
 
 
-def trace(portal: Portal, packet: Packet, facts: Facts = FACTS) -> dict[Outcome, float]:
-    return dict(Tracer(render([portal], facts), LOCAL).trace(packet))
+def trace(
+    portal: ServicePortal, packet: Packet, facts: RuleSettings = FACTS
+) -> dict[PacketFate, float]:
+    return dict(IptablesTracer(render([portal], facts), LOCAL).trace(packet))
 
 
-def portal(**fields: object) -> Portal:
-    return Portal("default/web:http", "tcp", "10.96.0.5", 80, **fields)  # type: ignore[arg-type]  # a test's shorthand
+def portal(**fields: object) -> ServicePortal:
+    return ServicePortal("default/web:http", "tcp", "10.96.0.5", 80, **fields)  # type: ignore[arg-type]  # a test's shorthand
 
 
-def sent(*backends: Backend, masqueraded: bool = False) -> set[Outcome]:
-    return {Outcome("accept", b.address, b.port, masqueraded) for b in backends}
+def sent(*backends: ServiceBackend, masqueraded: bool = False) -> set[PacketFate]:
+    return {PacketFate("accept", b.address, b.port, masqueraded) for b in backends}
 
 
 @pytest.mark.parametrize(
@@ -61,7 +69,7 @@ def test_cluster_ip_spreads_evenly(source: str, masqueraded: bool) -> None:
 
 
 def test_nftables_chains_have_the_names_of_kube_proxy() -> None:
-    assert chain_suffix(Portal("ns1/svc1:p80", "tcp", "", 80)) == "ULMVA6XW-ns1/svc1/tcp/p80"
+    assert chain_suffix(ServicePortal("ns1/svc1:p80", "tcp", "", 80)) == "ULMVA6XW-ns1/svc1/tcp/p80"
 
 
 def test_hairpin_is_masqueraded_and_only_hairpin() -> None:
@@ -109,7 +117,7 @@ EXTERNAL_LOCAL = {"node_port": 30080, "external_ips": ("198.51.100.1",), "extern
     ],
     ids=["keeps the client", "external IP too", "this node", "a pod", "inside it is ignored"],
 )
-def test_external_policy_local(packet: Packet, want: set[Outcome]) -> None:
+def test_external_policy_local(packet: Packet, want: set[PacketFate]) -> None:
     web = portal(**EXTERNAL_LOCAL, cluster=(A, B), local=(A,))
     assert set(trace(web, packet)) == want
 
@@ -140,13 +148,13 @@ def test_affinity_sends_a_known_client_to_its_endpoint() -> None:
 
 def test_without_a_pod_network_nothing_but_external_traffic_is_masqueraded() -> None:
     web = portal(node_port=30080, cluster=(A,))
-    assert set(trace(web, Packet(OTHER_NODE, "10.96.0.5", 80), Facts())) == sent(A)
-    outcomes = trace(web, Packet(OTHER_NODE, NODE, 30080), Facts())
+    assert set(trace(web, Packet(OTHER_NODE, "10.96.0.5", 80), RuleSettings())) == sent(A)
+    outcomes = trace(web, Packet(OTHER_NODE, NODE, 30080), RuleSettings())
     assert set(outcomes) == sent(A, masqueraded=True)
 
 
 def test_localnet_protects_what_listens_on_loopback() -> None:
-    facts = Facts(cluster_cidr=str(PODS), localnet=True)
+    facts = RuleSettings(cluster_cidr=str(PODS), localnet=True)
     packet = Packet(OUTSIDE, "127.0.0.1", 10256)
     assert {o.verdict for o in trace(portal(cluster=(A,)), packet, facts)} == {"drop"}
 
@@ -154,27 +162,27 @@ def test_localnet_protects_what_listens_on_loopback() -> None:
 @pytest.mark.parametrize("left", range(2, 300))
 def test_probabilities_are_multiples_of_what_the_kernel_keeps(left: int) -> None:
     """xt_statistic holds 31 bits: other values would be printed back differently."""
-    text = probability(left)
+    text = format_probability(left)
     assert f"{round(float(text) * 2**31) / 2**31:.11f}" == text
 
 
 # --- properties -------------------------------------------------------------
 
 backends = st.lists(
-    st.builds(Backend, st.sampled_from([f"10.244.{n}.{m}" for n in (1, 2) for m in (4, 5)]),
+    st.builds(ServiceBackend, st.sampled_from([f"10.244.{n}.{m}" for n in (1, 2) for m in (4, 5)]),
               st.sampled_from([80, 8080])),
     unique=True, max_size=5,
 ).map(lambda found: tuple(sorted(found)))  # fmt: skip
 
 
 @st.composite
-def portal_lists(draw: st.DrawFn) -> list[Portal]:
+def portal_lists(draw: st.DrawFn) -> list[ServicePortal]:
     found = []
     for number in range(draw(st.integers(1, 4))):
         cluster = draw(backends)
         local = tuple(b for b in cluster if b.address.startswith("10.244.1."))
         found.append(
-            Portal(
+            ServicePortal(
                 name=f"default/s{number}",
                 protocol=draw(st.sampled_from(["tcp", "udp"])),
                 cluster_ip=f"10.96.0.{number}",
@@ -198,9 +206,9 @@ sources = st.sampled_from([POD, OTHER_NODE, NODE, OUTSIDE, "10.244.1.4", "10.244
 @settings(max_examples=sized(75, release=300))
 @given(found=portal_lists(), source=sources, data=st.data())
 def test_every_packet_to_a_service_goes_to_one_of_its_endpoints(
-    found: list[Portal], source: str, data: st.DataObject
+    found: list[ServicePortal], source: str, data: st.DataObject
 ) -> None:
-    tracer = Tracer(render(found, FACTS), LOCAL)
+    tracer = IptablesTracer(render(found, FACTS), LOCAL)
     one = data.draw(st.sampled_from(found))
     doors = [(one.cluster_ip, one.port, False)]
     doors += [(address, one.port, True) for address in one.external_ips]
@@ -222,7 +230,7 @@ def test_every_packet_to_a_service_goes_to_one_of_its_endpoints(
             assert outcome.masqueraded is _masqueraded(one, source, outcome, external=external)
 
 
-def _masqueraded(one: Portal, source: str, outcome: Outcome, *, external: bool) -> bool:
+def _masqueraded(one: ServicePortal, source: str, outcome: PacketFate, *, external: bool) -> bool:
     """The answer must come back this way, or else the client sees a stranger's address."""
     if outcome.destination == source:
         return True
@@ -234,25 +242,25 @@ def _masqueraded(one: Portal, source: str, outcome: Outcome, *, external: bool) 
 
 
 @given(found=portal_lists(), source=st.sampled_from([POD, NODE, OUTSIDE, "10.244.1.4"]))
-def test_compact_rules_treat_packets_alike(found: list[Portal], source: str) -> None:
+def test_compact_rules_treat_packets_alike(found: list[ServicePortal], source: str) -> None:
     one = found[0]
-    compact = Tracer(combine([PortalRules(one, FACTS, compact=True)], FACTS), LOCAL)
+    compact = IptablesTracer(combine([ServicePortRules(one, FACTS, compact=True)], FACTS), LOCAL)
     for address, port in ((one.cluster_ip, one.port), (NODE, one.node_port)):
         packet = Packet(source, address, port, one.protocol)
         assert compact.trace(packet) == trace(one, packet)
 
 
 @given(found=portal_lists(), source=sources)
-def test_other_packets_pass_unchanged(found: list[Portal], source: str) -> None:
-    tracer = Tracer(render(found, FACTS), LOCAL)
+def test_other_packets_pass_unchanged(found: list[ServicePortal], source: str) -> None:
+    tracer = IptablesTracer(render(found, FACTS), LOCAL)
     for destination, port in (("10.244.2.4", 80), (NODE, 22), (OUTSIDE, 443), ("10.96.9.9", 80)):
         outcomes = tracer.trace(Packet(source, destination, port))
-        assert outcomes == {Outcome("accept", destination, port, masqueraded=False): 1.0}
+        assert outcomes == {PacketFate("accept", destination, port, masqueraded=False): 1.0}
 
 
 @given(before=portal_lists(), now=portal_lists(), size=st.integers(1, 50))
 def test_any_rule_set_leads_to_any_other_and_every_input_is_taken(
-    before: list[Portal], now: list[Portal], size: int
+    before: list[ServicePortal], now: list[ServicePortal], size: int
 ) -> None:
     iptables = FakeIptables()
     for rules in (render(before, FACTS), render(now, FACTS)):

@@ -10,7 +10,11 @@ import pytest
 
 from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.command import command, read_config
-from wherry.scheduler.config.configuration import decode, flags_of, read_document
+from wherry.scheduler.config.configuration import (
+    decode_configuration,
+    leader_election_flags,
+    read_document,
+)
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.core import Bind, Unschedulable, schedule
 from wherry.scheduler.framework import Profile
@@ -20,7 +24,7 @@ HEAD = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfigura
 
 
 def profiles(text: str) -> list[Profile]:
-    return profiles_of(decode(read_document(HEAD + textwrap.dedent(text))))
+    return profiles_of(decode_configuration(read_document(HEAD + textwrap.dedent(text))))
 
 
 def one(plugins: str = "{}", config: str = "[]") -> Profile:
@@ -178,12 +182,15 @@ def test_another_version_is_refused() -> None:
         '"kubescheduler.config.k8s.io/v1beta3"'
     )
     with pytest.raises(ValueError, match=f"^{re.escape(want)}$"):
-        decode(read_document(old))
+        decode_configuration(read_document(old))
 
 
 def test_the_file_sets_flags_and_a_file_of_flags_still_works(tmp_path: Path) -> None:
     text = HEAD + "leaderElection: {leaderElect: false, leaseDuration: 1m30s}\n"
-    assert flags_of(decode(read_document(text))) == {"leader_elect": False, "lease_s": 90.0}
+    assert leader_election_flags(decode_configuration(read_document(text))) == {
+        "leader_elect": False,
+        "lease_s": 90.0,
+    }
     file = tmp_path / "config.yaml"
     with click.Context(command):
         file.write_text(text + "profiles: [{schedulerName: mine}]")

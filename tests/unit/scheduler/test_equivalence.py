@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from support.objects.scheduling import cluster, node_object, pod, pod_object
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
-from wherry.scheduler.cache.node_set import partition, set_of
+from wherry.scheduler.cache.node_set import from_positions, partition
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
-from wherry.scheduler.explain.verdicts import explain
+from wherry.scheduler.explain.verdicts import node_verdicts
 from wherry.scheduler.framework import SetScorePlugin
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.views import Node, Pod
@@ -70,10 +70,10 @@ def random_pod(chance: Random, name: str) -> PodInfo:
     )
     made["spec"]["containers"][0]["image"] = app
     made["spec"]["initContainers"] = [{"name": "i", "image": "x"}] * chance.randint(0, 1)
-    return PodInfo.of(msgspec.convert(made, Pod))
+    return PodInfo.from_pod(msgspec.convert(made, Pod))
 
 
-def history(chance: Random) -> Iterator[tuple[PodInfo, Cache]]:
+def history(chance: Random) -> Iterator[tuple[PodInfo, SchedulerCache]]:
     """Yield pods to place while nodes and pods come and go, also pods on missing nodes."""
     names = [f"n{n}" for n in range(chance.choice([1, 5, 30, 110]))]
     cache = cluster(random_node(chance, name) for name in names)
@@ -102,7 +102,10 @@ def test_shared_results_change_no_decision(seed: int) -> None:
     for info, cache in history(chance):
         given = {"start": chance.getrandbits(8), "pick": chance.getrandbits(20)}
         alone = schedule(info, cache, DEFAULT_PROFILE, **given)
-        assert schedule(info, cache, DEFAULT_PROFILE, alike=known.of(info), **given) == alone
+        assert (
+            schedule(info, cache, DEFAULT_PROFILE, alike=known.class_for_pod(info), **given)
+            == alone
+        )
         if isinstance(alone, Bind):
             cache.set_pod(info, alone.node)
 
@@ -112,8 +115,8 @@ def test_the_draw_is_among_the_best_nodes_of_the_plain_plugins(seed: int) -> Non
     chance = Random(seed)
     profile = replace(DEFAULT_PROFILE, percentage=100)
     for info, cache in history(chance):
-        verdicts = explain(info, cache, profile)
-        best = [v.node for v in verdicts if v.fits and v.total == verdicts[0].total]
+        verdicts = node_verdicts(info, cache, profile)
+        best = [v.node for v in verdicts if v.fits and v.total_score == verdicts[0].total_score]
         pick = chance.getrandbits(20)
         decision = schedule(info, cache, profile, pick=pick)
         if best:
@@ -123,20 +126,22 @@ def test_the_draw_is_among_the_best_nodes_of_the_plain_plugins(seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", range(8))
-@pytest.mark.parametrize("plugin", [p for p, _ in DEFAULT_PROFILE.set_scores], ids=lambda p: p.name)
+@pytest.mark.parametrize(
+    "plugin", [p for p, _ in DEFAULT_PROFILE.set_score_plugins], ids=lambda p: p.name
+)
 def test_the_set_form_scores_as_the_plain_one(plugin: SetScorePlugin, seed: int) -> None:
     chance = Random(seed)
     for info, cache in history(chance):
         some = [n for n in range(len(cache.nodes)) if chance.random() < 0.7]
         plain = plugin.score(info, [cache.nodes[n] for n in some], cache)
         want = None if plain is None else partition(zip(some, plain, strict=True))
-        assert plugin.score_sets(info, set_of(some), cache) == want
+        assert plugin.score_sets(info, from_positions(some), cache) == want
 
 
 def test_only_the_latest_classes_are_kept() -> None:
     known = EquivalenceCache()
-    first = known.of(pod("p", cpu="1m"))
-    assert known.of(pod("q", cpu="1m", labels={"other": "labels"})) is first
+    first = known.class_for_pod(pod("p", cpu="1m"))
+    assert known.class_for_pod(pod("q", cpu="1m", labels={"other": "labels"})) is first
     for n in range(2, 102):
-        known.of(pod("p", cpu=f"{n}m"))
-    assert known.of(pod("p", cpu="1m")) is not first
+        known.class_for_pod(pod("p", cpu=f"{n}m"))
+    assert known.class_for_pod(pod("p", cpu="1m")) is not first

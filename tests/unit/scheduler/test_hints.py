@@ -7,7 +7,7 @@ import pytest
 from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import Profile
-from wherry.scheduler.hints import related, takers
+from wherry.scheduler.hints import are_pods_related, offer_node_to_waiting_pods
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.views import TopologySpreadConstraint
@@ -25,7 +25,9 @@ def woken(
 ) -> list[str]:
     """Return whom a node of 4 cpu wakes that has these pods."""
     cache = cluster([node("n")], {"n": there})
-    fit, evict, _ = takers(waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated)
+    fit, evict, _ = offer_node_to_waiting_pods(
+        waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated
+    )
     cache.check_invariants()
     assert len(cache.nodes[0].pods) == len(there)
     return named(fit + evict)
@@ -79,11 +81,13 @@ X = {"app": "x"}
     ],
 )
 def test_pods_are_related_by_their_rules(waiting: PodInfo, other: PodInfo, want: bool) -> None:
-    assert related(waiting, other, cluster([]), DEFAULT_PROFILE) is want
+    assert are_pods_related(waiting, other, cluster([]), DEFAULT_PROFILE) is want
 
 
 @pytest.mark.parametrize(("owner", "want"), [("rs", True), ("other", False)])
 def test_pods_are_related_by_default_constraints(owner: str, want: bool) -> None:
     plugin = PodTopologySpread(defaults=[TopologySpreadConstraint(topology_key=HOST)])
     profile = Profile([plugin], [])
-    assert related(pod("p", owner="rs"), pod("q", owner=owner), cluster([]), profile) is want
+    assert (
+        are_pods_related(pod("p", owner="rs"), pod("q", owner=owner), cluster([]), profile) is want
+    )

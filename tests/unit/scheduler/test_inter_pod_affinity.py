@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from support.objects.scheduling import cluster, node, pod
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.inter_pod_affinity import (
     NOT_APART,
@@ -34,20 +34,20 @@ def apart(*terms: dict[str, Any]) -> dict[str, Any]:
     return {"podAntiAffinity": {REQUIRED: list(terms)}}
 
 
-def place(bound: dict[str, list[PodInfo]]) -> Cache:
+def place(bound: dict[str, list[PodInfo]]) -> SchedulerCache:
     """Build nodes a1, a2 in zone a and b1 in zone b."""
     nodes = [node(name, labels={ZONE: name[0]}) for name in ("a1", "a2", "b1")]
     return cluster(nodes, bound)
 
 
-def verdicts(info: PodInfo, cache: Cache) -> dict[str, str]:
+def verdicts(info: PodInfo, cache: SchedulerCache) -> dict[str, str]:
     """Return why each node is rejected, "" where it is not."""
     fits = PLUGIN.pre_filter(info, cache)
     found = {n.name: fits(n) if fits else None for n in cache.nodes}
     return {name: no.reasons[0] if no else "" for name, no in found.items()}
 
 
-def fitting(info: PodInfo, cache: Cache) -> list[str]:
+def fitting(info: PodInfo, cache: SchedulerCache) -> list[str]:
     return [name for name, why in verdicts(info, cache).items() if not why]
 
 
@@ -142,7 +142,7 @@ def wish(kind: str, weight: int, labels: dict[str, str], key: str = HOST) -> dic
     return {kind: {PREFERRED: [{"weight": weight, "podAffinityTerm": term(labels, key)}]}}
 
 
-def scores(info: PodInfo, cache: Cache) -> list[int] | None:
+def scores(info: PodInfo, cache: SchedulerCache) -> list[int] | None:
     found = PLUGIN.score(info, cache.nodes, cache)
     return None if found is None else list(found)
 

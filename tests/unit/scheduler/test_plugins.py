@@ -22,7 +22,7 @@ from wherry.scheduler.plugins.node_resources import (
     most_allocated,
     requested_to_capacity_ratio,
 )
-from wherry.scheduler.plugins.normalize import scaled
+from wherry.scheduler.plugins.normalize import normalize_scores
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.plugins.taint_toleration import TaintToleration
 from wherry.scheduler.plugins.volume_binding import VolumeBinding
@@ -395,14 +395,14 @@ def test_who_has_no_owner_and_no_service_is_not_spread() -> None:
 def test_a_pod_that_is_going_does_not_count() -> None:
     going = pod("q", owner="rs")
     meta = msgspec.structs.replace(going.pod.metadata, deletion_timestamp="2026-01-01T00:00:00Z")
-    info = PodInfo.of(msgspec.structs.replace(going.pod, metadata=meta))
+    info = PodInfo.from_pod(msgspec.structs.replace(going.pod, metadata=meta))
     got = scores(PodTopologySpread(), pod("p", owner="rs"), {"a": {}, "b": {}}, a=[info])
     assert got == {"a": 100, "b": 100}
 
 
 @given(st.lists(st.integers(0, 50), max_size=6), st.booleans())
 def test_scaling_keeps_order_and_stays_in_range(raw: list[int], reverse: bool) -> None:
-    got = scaled(raw, reverse=reverse)
+    got = normalize_scores(raw, reverse=reverse)
     assert all(0 <= s <= MAX_NODE_SCORE for s in got)
     for a, x in zip(raw, got, strict=True):
         for b, y in zip(raw, got, strict=True):

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from support.objects.scheduling import cluster, node, pod
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.pod_topology_spread import NO_LABEL, SKEWED, PodTopologySpread
 
@@ -24,7 +24,7 @@ def constraint(key: str, **more: Any) -> dict[str, Any]:
     } | more
 
 
-def place(zones: dict[str, str], counts: dict[str, int], **more: Any) -> Cache:
+def place(zones: dict[str, str], counts: dict[str, int], **more: Any) -> SchedulerCache:
     """Build nodes in their zones with so many pods of the app each."""
     nodes = [node(name, labels={"zone": zone}) for name, zone in zones.items()]
     pods = {n: [pod(f"{n}-{i}", labels=APP, **more) for i in range(c)] for n, c in counts.items()}
@@ -35,13 +35,13 @@ def spread(*constraints: dict[str, Any], **more: Any) -> PodInfo:
     return pod("p", labels=APP, topologySpreadConstraints=list(constraints), **more)
 
 
-def verdicts(info: PodInfo, cache: Cache) -> dict[str, str]:
+def verdicts(info: PodInfo, cache: SchedulerCache) -> dict[str, str]:
     fits = PLUGIN.pre_filter(info, cache)
     found = {n.name: fits(n) if fits else None for n in cache.nodes}
     return {name: no.reasons[0] if no else "" for name, no in found.items()}
 
 
-def fitting(info: PodInfo, cache: Cache) -> list[str]:
+def fitting(info: PodInfo, cache: SchedulerCache) -> list[str]:
     return [name for name, why in verdicts(info, cache).items() if not why]
 
 

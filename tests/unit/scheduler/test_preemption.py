@@ -8,35 +8,40 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.objects.scheduling import cluster, node, pod
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.core import Bind, Unschedulable, schedule
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
+from wherry.scheduler.preemption import (
+    Preemption,
+    PreemptionFailure,
+    are_victims_terminating,
+    preempt,
+)
 from wherry.scheduler.views import Pod, PodDisruptionBudget
 
 
 def running(name: str, priority: int = 0, cpu: str = "1", since: int = 1, **more: Any) -> PodInfo:
     info = pod(name, priority=priority, cpu=cpu, **more)
     status = msgspec.structs.replace(info.pod.status, start_time=f"2026-01-01T00:00:{since:02}Z")
-    return PodInfo.of(msgspec.structs.replace(info.pod, status=status))
+    return PodInfo.from_pod(msgspec.structs.replace(info.pod, status=status))
 
 
 def answer(
-    info: PodInfo, cache: Cache, *budgets: PodDisruptionBudget
+    info: PodInfo, cache: SchedulerCache, *budgets: PodDisruptionBudget
 ) -> tuple[str, list[str]] | str:
     """Return node and victims, or why there are none."""
     no = schedule(info, cache, DEFAULT_PROFILE)
     assert isinstance(no, Unschedulable)
     found = preempt(info, cache, DEFAULT_PROFILE, no.rejections, budgets)
     cache.check_invariants()
-    if isinstance(found, Hopeless):
+    if isinstance(found, PreemptionFailure):
         return found.message
     return found.node, [victim.pod.metadata.name for victim in found.victims]
 
 
-def one_node(*pods: PodInfo, **fields: Any) -> Cache:
+def one_node(*pods: PodInfo, **fields: Any) -> SchedulerCache:
     return cluster([node("n", **fields)], {"n": pods})
 
 
@@ -156,22 +161,30 @@ def test_a_new_leader_knows_victims_by_their_condition() -> None:
     marked = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
     status = {"conditions": [marked]}
     meta = {"name": "v", "uid": "pod-v", "deletionTimestamp": "2026-01-01T00:00:00Z"}
-    ending = PodInfo.of(msgspec.convert({"metadata": meta, "status": status}, Pod))
-    assert victims_still_end(urgent, one_node(ending).node("n"), [])
-    assert victims_still_end(urgent, one_node(victim).node("n"), ["pod-v"])
-    assert not victims_still_end(urgent, one_node(victim).node("n"), [])
-    assert not victims_still_end(urgent, one_node().node("n"), ["pod-v"])
-    assert not victims_still_end(pod("q"), one_node(ending).node("n"), [])
+    ending = PodInfo.from_pod(msgspec.convert({"metadata": meta, "status": status}, Pod))
+    assert are_victims_terminating(urgent, one_node(ending).node("n"), [])
+    assert are_victims_terminating(urgent, one_node(victim).node("n"), ["pod-v"])
+    assert not are_victims_terminating(urgent, one_node(victim).node("n"), [])
+    assert not are_victims_terminating(urgent, one_node().node("n"), ["pod-v"])
+    assert not are_victims_terminating(pod("q"), one_node(ending).node("n"), [])
 
 
 def test_nominated_pods_are_ahead_of_those_that_are_no_more_important() -> None:
     nominations = Nominations()
     low, middle, high = (pod(name, priority=p) for name, p in (("l", 1), ("m", 5), ("h", 9)))
     nominations.add(middle, "n", ["victim"])
-    assert nominations.ahead_of(low) == [(middle, "n")]
-    assert nominations.ahead_of(high) == nominations.ahead_of(middle) == []
-    assert nominations.behind(high, "n") == [middle]
-    assert nominations.behind(high, "other") == nominations.behind(low, "n") == []
+    assert nominations.equal_or_higher_priority(low) == [(middle, "n")]
+    assert (
+        nominations.equal_or_higher_priority(high)
+        == nominations.equal_or_higher_priority(middle)
+        == []
+    )
+    assert nominations.lower_priority_on_node(high, "n") == [middle]
+    assert (
+        nominations.lower_priority_on_node(high, "other")
+        == nominations.lower_priority_on_node(low, "n")
+        == []
+    )
     assert (nominations.node_of("pod-m"), nominations.victims_of("pod-m")) == ("n", {"victim"})
     nominations.remove("pod-m")
-    assert (nominations.node_of("pod-m"), nominations.ahead_of(low)) == ("", [])
+    assert (nominations.node_of("pod-m"), nominations.equal_or_higher_priority(low)) == ("", [])

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from support.objects.scheduling import cluster, node, pod
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, Unschedulable, schedule
-from wherry.scheduler.explain.obstacle import obstacles
-from wherry.scheduler.explain.proposal import propose
-from wherry.scheduler.explain.verdicts import explain
+from wherry.scheduler.explain.obstacle import find_obstacles
+from wherry.scheduler.explain.proposal import propose_changes
+from wherry.scheduler.explain.verdicts import node_verdicts
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 
 GPU = {"key": "dedicated", "value": "gpu", "effect": "NoSchedule"}
@@ -48,20 +48,22 @@ ZONES = [
 DB = {"app": "db"}
 
 
-def answer(cache: Cache, info: PodInfo) -> tuple[dict[str, str], list[str]]:
+def answer(cache: SchedulerCache, info: PodInfo) -> tuple[dict[str, str], list[str]]:
     """Return what is in the way on each node, and the proposals."""
     found = {}
-    for verdict in explain(info, cache, DEFAULT_PROFILE):
+    for verdict in node_verdicts(info, cache, DEFAULT_PROFILE):
         on = cache.node(verdict.node)
         assert on is not None
         found[verdict.node] = [
-            obstacle for no in verdict.rejections for obstacle in obstacles(info, on, cache, no)
+            obstacle
+            for no in verdict.rejections
+            for obstacle in find_obstacles(info, on, cache, no)
         ]
     texts = {
         name: "; ".join(f"{o.what}: {o.number}" if o.number else o.what for o in each)
         for name, each in found.items()
     }
-    plans = propose(info, cache, DEFAULT_PROFILE, found)
+    plans = propose_changes(info, cache, DEFAULT_PROFILE, found)
     return texts, [f"{plan.text} -> {plan.node}" for plan in plans]
 
 
@@ -243,12 +245,12 @@ def test_the_explanation_agrees_with_the_decision() -> None:
         cpu, selector = rng.choice(["", "1500m", "3"]), rng.choice([{}, {"disk": "ssd"}])
         info = pod("p", cpu=cpu, nodeSelector=selector)
         cache = cluster(given)
-        verdicts = explain(info, cache, DEFAULT_PROFILE)
+        verdicts = node_verdicts(info, cache, DEFAULT_PROFILE)
         match schedule(info, cache, DEFAULT_PROFILE):
             case Bind(node=name):
                 fitted += 1
-                totals = {v.node: v.total for v in verdicts if v.fits}
-                assert totals[name] == max(totals.values()) == verdicts[0].total
+                totals = {v.node: v.total_score for v in verdicts if v.fits}
+                assert totals[name] == max(totals.values()) == verdicts[0].total_score
             case Unschedulable(rejections=rejections):
                 assert {v.node: v.rejections[0] for v in verdicts} == rejections
     assert 50 < fitted < 250

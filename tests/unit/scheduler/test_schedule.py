@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.objects.scheduling import cluster, node, pod
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
-from wherry.scheduler.core import Bind, Unschedulable, feasible_enough, schedule
+from wherry.scheduler.core import Bind, Unschedulable, num_feasible_nodes_to_find, schedule
 from wherry.scheduler.framework import ClusterEvent, Profile
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.node_resources import NodeResourcesFit
@@ -39,7 +39,7 @@ wanted = st.builds(
 )
 
 
-def fitting(cache: Cache, info: PodInfo, profile: Profile) -> set[str]:
+def fitting(cache: SchedulerCache, info: PodInfo, profile: Profile) -> set[str]:
     prepared = [f for p in profile.filters if (f := p.pre_filter(info, cache)) is not None]
     return {n.name for n in cache.nodes if all(f(n) is None for f in prepared)}
 
@@ -130,12 +130,12 @@ def test_two_replicas_on_two_nodes_end_one_on_each_though_one_is_busier() -> Non
     ("count", "want"), [(0, 0), (1, 1), (100, 100), (101, 100), (1000, 420), (5000, 500)]
 )
 def test_large_clusters_are_sampled(count: int, want: int) -> None:
-    assert feasible_enough(count) == want
+    assert num_feasible_nodes_to_find(count) == want
 
 
 def test_the_search_goes_on_where_the_last_one_ended() -> None:
     cache = cluster(node(f"n{n:03}") for n in range(300))
-    enough = feasible_enough(300)
+    enough = num_feasible_nodes_to_find(300)
     seen = set()
     start = 0
     for n in range(30):
@@ -149,8 +149,11 @@ def test_the_search_goes_on_where_the_last_one_ended() -> None:
 
 
 def test_pods_that_were_rejected_for_other_pods_wait_for_those() -> None:
-    assert DEFAULT_PROFILE.wakes(frozenset(("InterPodAffinity",))) & ClusterEvent.POD_ADDED
-    assert not DEFAULT_PROFILE.wakes(frozenset(("NodeResourcesFit", "NodeAffinity")))
+    assert (
+        DEFAULT_PROFILE.requeue_events_for(frozenset(("InterPodAffinity",)))
+        & ClusterEvent.POD_ADDED
+    )
+    assert not DEFAULT_PROFILE.requeue_events_for(frozenset(("NodeResourcesFit", "NodeAffinity")))
 
 
 steps = st.lists(
@@ -166,7 +169,7 @@ steps = st.lists(
 
 @given(steps)
 def test_sums_stay_true_whatever_comes_and_goes(story: list[tuple[str, str, str, str]]) -> None:
-    cache = Cache()
+    cache = SchedulerCache()
     for what, where, name, owner in story:
         match what:
             case "node":

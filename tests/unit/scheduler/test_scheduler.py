@@ -17,7 +17,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, Kind
 from wherry.client.fake import FakeApi
 from wherry.scheduler.binding.binder import DefaultBinder
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 from wherry.scheduler.config.configuration import PUBLISHED
@@ -438,10 +438,10 @@ def test_no_pod_waits_for_a_node_that_can_take_it(seed: int) -> None:
     async def story(cluster: Cluster) -> None:
         await stir(cluster, Random(seed))
         await asyncio.sleep(30)  # the longest back-off, twice
-        cache = Cache()
+        cache = SchedulerCache()
         for each in cluster.api.objects(NODE):
             cache.set_node(msgspec.convert(each, Node))
-        pods = [PodInfo.of(msgspec.convert(p, Pod)) for p in cluster.api.objects(POD)]
+        pods = [PodInfo.from_pod(msgspec.convert(p, Pod)) for p in cluster.api.objects(POD)]
         for info in pods:
             if info.pod.spec.node_name:
                 cache.set_pod(info, info.pod.spec.node_name)

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from support.objects.scheduling import pod
 from wherry.scheduler.framework import ClusterEvent
-from wherry.scheduler.queue import LONGEST_PARKED_S, Place, Queued, SchedulingQueue
+from wherry.scheduler.queue import LONGEST_PARKED_S, QueuedPod, SchedulingQueue, SubQueue
 
 GONE = ClusterEvent.POD_GONE
 
@@ -18,7 +18,7 @@ def names(queue: SchedulingQueue, now_s: float) -> list[str]:
     return popped
 
 
-def taken(queue: SchedulingQueue, now_s: float) -> Queued:
+def taken(queue: SchedulingQueue, now_s: float) -> QueuedPod:
     entry = queue.pop(now_s)
     assert entry is not None
     return entry
@@ -48,9 +48,9 @@ def test_back_off_doubles_up_to_ten_seconds() -> None:
 def test_a_woken_pod_waits_for_its_back_off() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a"))
-    queue.park(taken(queue, 0.0), wakes=GONE)
+    queue.add_unschedulable(taken(queue, 0.0), wakes=GONE)
     assert names(queue, 100.0) == []
-    assert [entry.wakes for entry in queue.parked] == [GONE]
+    assert [entry.wakes for entry in queue.unschedulable_pods] == [GONE]
     queue.wake(["pod-a", "pod-unknown"])
     assert queue.next_due() == 1.0  # a second after the attempt: long past at 100 s
     assert names(queue, 100.0) == ["a"]
@@ -61,15 +61,15 @@ def test_parked_pods_are_grouped_by_what_they_ask() -> None:
     for name, cpu in (("a", "1"), ("b", "2"), ("c", "1")):
         queue.add(pod(name, cpu=cpu, owner="rs"))
     for _ in range(3):
-        queue.park(taken(queue, 0.0))
-    groups = [[info.pod.metadata.name for info in alike] for alike in queue.parked_alike]
+        queue.add_unschedulable(taken(queue, 0.0))
+    groups = [[info.pod.metadata.name for info in alike] for alike in queue.unschedulable_groups]
     assert groups == [["a", "c"], ["b"]]
 
 
 def test_after_five_minutes_a_pod_is_tried_again_anyway() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a"))
-    queue.park(taken(queue, 7.0))
+    queue.add_unschedulable(taken(queue, 7.0))
     assert queue.next_due() == 7.0 + LONGEST_PARKED_S
     assert names(queue, 6.0 + LONGEST_PARKED_S) == []
     assert names(queue, 7.0 + LONGEST_PARKED_S) == ["a"]
@@ -78,9 +78,9 @@ def test_after_five_minutes_a_pod_is_tried_again_anyway() -> None:
 def test_a_change_of_the_pod_itself_wakes_it_its_status_does_not() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a", cpu="9"))
-    queue.park(taken(queue, 0.0), wakes=GONE)
+    queue.add_unschedulable(taken(queue, 0.0), wakes=GONE)
     queue.add(pod("a", cpu="9"))
-    assert queue.count(Place.UNSCHEDULABLE) == 1
+    assert queue.count(SubQueue.UNSCHEDULABLE) == 1
     queue.add(pod("a", cpu="1"))
     assert taken(queue, 5.0).info.requests.cpu_millicores == 1000
 
@@ -90,7 +90,7 @@ def test_a_removed_pod_does_not_come_back() -> None:
     for name in "abc":
         queue.add(pod(name))
     queue.retry(taken(queue, 0.0))
-    queue.park(taken(queue, 0.0), wakes=GONE)
+    queue.add_unschedulable(taken(queue, 0.0), wakes=GONE)
     for name in "abc":
         queue.remove(f"pod-{name}")
     queue.wake(f"pod-{name}" for name in "abc")
@@ -124,12 +124,12 @@ def test_no_pod_is_lost(story: list[tuple[str, str]]) -> None:
             now_s += 3
         elif (entry := queue.pop(now_s)) is not None:
             if what == "park":
-                queue.park(entry, wakes=GONE)
+                queue.add_unschedulable(entry, wakes=GONE)
             elif what == "retry":
                 queue.retry(entry)
             else:
                 waiting.discard(entry.info.uid)
         queue.check_invariants()
         assert len(queue) == len(waiting)
-    queue.wake([entry.info.uid for entry in queue.parked])
+    queue.wake([entry.info.uid for entry in queue.unschedulable_pods])
     assert set(names(queue, now_s + 1000)) == {uid.removeprefix("pod-") for uid in waiting}

@@ -11,9 +11,9 @@ from wherry.stack.model import (
     DIGEST,
     HEALTHY,
     STARTED,
-    Missing,
+    MissingPath,
 )
-from wherry.stack.progress import failure, reached, to_prune
+from wherry.stack.progress import objects_to_prune, permanent_failure_reason, reached_conditions
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_services_that_claims_connect_run_on_one_node():
 
 def test_a_moved_project_keeps_its_claims():
     here = stack_of({"a": bind("/p/data")})
-    there = stack_of({"a": bind("/q/data")}, directory="/q", local={"/q/data": Missing()})
+    there = stack_of({"a": bind("/q/data")}, directory="/q", local={"/q/data": MissingPath()})
     assert here.manifests() == there.manifests()
 
 
@@ -295,19 +295,21 @@ def test_only_the_new_template_fulfils_a_condition(status, new_pod, conditions):
         deployment["spec"]["template"]["metadata"] if new_pod else {"annotations": {DIGEST: "old"}}
     )
     running = {"metadata": metadata, "status": {"containerStatuses": [{"state": {"running": {}}}]}}
-    assert reached(deployment, [running]) == conditions
+    assert reached_conditions(deployment, [running]) == conditions
 
 
 def test_failures():
     late = [{"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}]
-    assert failure(live(), live(conditions=late))
-    assert not failure(live(), live(conditions=late, updatedReplicas=0))
-    assert "rolled back" in failure(workload(stack_of({"a": {"image": "y"}})), live())
+    assert permanent_failure_reason(live(), live(conditions=late))
+    assert not permanent_failure_reason(live(), live(conditions=late, updatedReplicas=0))
+    assert "rolled back" in permanent_failure_reason(
+        workload(stack_of({"a": {"image": "y"}})), live()
+    )
 
 
 def test_pruning_spares_claims_and_what_a_rollback_needs():
     old = stack_of({"a": bind("/p/app.conf"), "b": bind("/p/conf")})
-    pruned = to_prune(stack_of({"a": {}}), old.manifests(), [workload(old)])
+    pruned = objects_to_prune(stack_of({"a": {}}), old.manifests(), [workload(old)])
     assert [(obj["kind"], obj["metadata"]["name"].split("-")[0]) for obj in pruned] == [
         ("ConfigMap", "conf"),
         ("Service", "b"),

@@ -3,7 +3,7 @@
 import pytest
 
 from support.compose_model import named, stack_of
-from wherry.stack.tables import stacks
+from wherry.stack.tables import format_stacks_table
 
 
 def labelled(text, **keys):
@@ -34,7 +34,7 @@ def test_what_is_no_host_is_refused(text):
 
 
 def test_the_port_behind_the_ingress_is_not_listed_as_published():
-    assert stacks([*named(labelled("a.test"), "Service").values()]).endswith("<none>")
+    assert format_stacks_table([*named(labelled("a.test"), "Service").values()]).endswith("<none>")
 
 
 def test_one_of_several_ports_must_be_named():

@@ -5,8 +5,8 @@ import os
 import pytest
 
 from support.clients.stack import write
-from wherry.stack.local import MAX_BYTES, Readable
-from wherry.stack.model import File, Folder, Missing, Outside, Unusable
+from wherry.stack.local import MAX_BYTES, ReadablePaths
+from wherry.stack.model import LocalFile, LocalFolder, MissingPath, OutsidePath, UnusablePath
 
 
 @pytest.fixture
@@ -23,10 +23,14 @@ def home(tmp_path):
 
 @pytest.mark.parametrize(
     ("path", "found"),
-    [("p/conf", Folder({"a/b": File(b"1")})), ("p/no", Missing()), ("key", Outside())],
+    [
+        ("p/conf", LocalFolder({"a/b": LocalFile(b"1")})),
+        ("p/no", MissingPath()),
+        ("key", OutsidePath()),
+    ],
 )
 def test_what_is_at_a_path(home, path, found):
-    assert Readable(home / "p", home).read(home / path) == found
+    assert ReadablePaths(home / "p", home).read(home / path) == found
 
 
 @pytest.mark.parametrize(
@@ -41,11 +45,11 @@ def test_what_is_at_a_path(home, path, found):
     ],
 )
 def test_what_is_not_uploaded(home, path, reason):
-    found = Readable(home / "p", home).read(home / "p" / path)
-    assert isinstance(found, Unusable)
+    found = ReadablePaths(home / "p", home).read(home / "p" / path)
+    assert isinstance(found, UnusablePath)
     assert reason in found.reason
 
 
 def test_the_home_directory_is_no_project(home):
-    assert isinstance(Readable(home, home).read(home / "key"), Unusable)
-    assert Readable(home, home, [home / "key"]).read(home / "key") == File(b"private")
+    assert isinstance(ReadablePaths(home, home).read(home / "key"), UnusablePath)
+    assert ReadablePaths(home, home, [home / "key"]).read(home / "key") == LocalFile(b"private")

@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 
 from support.compose_model import LOCAL, bind, named, pod, stack_of
 from support.search import sized
-from wherry.stack.model import File, Folder, Missing
-from wherry.stack.nodes import split_claims
-from wherry.stack.storage import changes
+from wherry.stack.model import LocalFile, LocalFolder, MissingPath
+from wherry.stack.nodes import split_claim_errors
+from wherry.stack.storage import find_storage_changes
 
 
 def problems(old, new, *allowed, removed=False):
     running = [] if removed else [each.object for each in old.workloads]
-    return changes(new, running, named(old, "PersistentVolumeClaim"), allowed)
+    return find_storage_changes(new, running, named(old, "PersistentVolumeClaim"), allowed)
 
 
 def mounts(*entries):
@@ -114,13 +114,13 @@ def test_a_service_cannot_join_the_claims_of_two_nodes(nodes, refused):
         }
         for name, node in zip(named(stack, "PersistentVolumeClaim"), nodes, strict=True)
     ]
-    assert bool(split_claims(stack, claims)) == refused
+    assert bool(split_claim_errors(stack, claims)) == refused
 
 
 FILES = LOCAL | {
-    "/p": Folder({"a": File(b"")}),
-    "/p/conf/sub": Missing(),
-    "/p/data/db/wal": Missing(),
+    "/p": LocalFolder({"a": LocalFile(b"")}),
+    "/p/conf/sub": MissingPath(),
+    "/p/data/db/wal": MissingPath(),
 }
 SOURCES = ["/p", "/p/data", "/p/data/db", "/p/data/db/wal", "/p/conf", "/p/conf/sub", "/srv"]
 SOURCES += ["/srv/x", "/p/app.conf", "v", "w", ""]
@@ -204,8 +204,8 @@ def test_a_mount_that_was_not_edited_keeps_its_storage(first, rounds):
         draft = edited(file, edits)
         stack = converted(draft, claims)
         workloads = [each.object for each in running.workloads]
-        assert changes(converted(file, claims), workloads, claims, ()) == []
-        if stack.refusals or changes(stack, workloads, claims, ()):
+        assert find_storage_changes(converted(file, claims), workloads, claims, ()) == []
+        if stack.refusals or find_storage_changes(stack, workloads, claims, ()):
             event("refused")
             continue
         event("deployed")

@@ -4,8 +4,8 @@ import pytest
 
 from support.compose_model import stack_of
 from wherry.stack.model import COMPLETED
-from wherry.stack.progress import given_up, keep_shared_addresses, key
-from wherry.stack.waiting import Seen, Wait
+from wherry.stack.progress import failing_pods, keep_shared_addresses, kind_and_name
+from wherry.stack.waiting import DeployWaiter, StackSnapshot
 
 RUNNING = {"state": {"running": {}}, "ready": True}
 PORTS = {"ports": [{"target": 22, "published": "22"}]}
@@ -36,15 +36,17 @@ def observed(workload, container, of_pod=(), **status):
 
 def outcome(services, story, *, balancer=None, events=(), conditions=None, **status):
     """Look once a second; return the second of the end, and "ok" or the reason."""
-    stack, wait = stack_of(services), Wait()
+    stack, wait = stack_of(services), DeployWaiter()
     published = [it for it in stack.objects.values() if it["spec"].get("type") == "LoadBalancer"]
     for now in range(400):
         pairs = [observed(it, story(it.name, now), **status) for it in stack.workloads]
         if conditions:
             pairs[0][0]["status"]["conditions"] = conditions(now)
         objects = [obj for obj, _ in pairs] + [it | {"status": balancer(now)} for it in published]
-        seen = Seen({key(it): it for it in objects}, [pod for _, pod in pairs], events)
-        wait.look(now, stack.workloads, published, seen)
+        seen = StackSnapshot(
+            {kind_and_name(it): it for it in objects}, [pod for _, pod in pairs], events
+        )
+        wait.update_from_snapshot(now, stack.workloads, published, seen)
         if wait.failure or wait.settled:
             return now, wait.failure.why if wait.failure else "ok"
     return None, wait.late[0].why
@@ -170,7 +172,7 @@ def test_published_ports_need_addresses(balancer, second, why):
 @pytest.mark.parametrize(("container", "replaced"), [(RUNNING, False), (crashed(9), True)])
 def test_a_second_deploy_does_not_sit_out_a_back_off(container, replaced):
     workload, pod = observed(stack_of({"a": {}}).workloads[0], container)
-    assert bool(given_up(workload, [pod])) == replaced
+    assert bool(failing_pods(workload, [pod])) == replaced
 
 
 def test_a_service_that_shares_its_address_keeps_its_traffic_policy():

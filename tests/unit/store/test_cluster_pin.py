@@ -16,7 +16,7 @@ from support.store.streams import SimStreams
 from support.store.world import SOCKET, StoreWorld
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
-from wherry.store.members.join import join
+from wherry.store.members.join import request_admission
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Connection
@@ -158,7 +158,7 @@ class Admits:
     def frames(self, frames: Sequence[bytes]) -> None:
         self._answer()
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         pass
 
 
@@ -170,8 +170,10 @@ def test_a_member_without_a_log_chooses_between_the_old_and_the_recovered_cluste
         for name, welcome in (("m2", old), ("m3", recovered)):
             await streams.host(name).listen(peers[name], partial(Admits, welcome))
         network = streams.host("m1")
-        assert await rejoin.ask(network, "m1", peers) == recovered
-        start = partial(join, network, [peers["m2"], peers["m3"]], "m1", peers["m1"], rng)
+        assert await rejoin.request_admission(network, "m1", peers) == recovered
+        start = partial(
+            request_admission, network, [peers["m2"], peers["m3"]], "m1", peers["m1"], rng
+        )
         assert await start(prefer="recovered") == recovered
         assert await start(prefer="gone") == old
 

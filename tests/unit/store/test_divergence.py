@@ -5,17 +5,21 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from wherry.store.members.membership import Configuration, MemberInfo
+from wherry.store.members.membership import MemberConfiguration, MemberInfo
 from wherry.store.raft import message as msg
-from wherry.store.raft.divergence import checksum, contradicts, lacks
+from wherry.store.raft.divergence import (
+    entry_checksum,
+    first_conflict_index,
+    lacks_membership_change,
+)
 from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.rpc.peer import Hello
-from wherry.store.tools.diverged import kept_problem
+from wherry.store.tools.diverged import diverged_directory_warning
 
 
-def members(voters: str, learners: str = "", removed: str = "") -> Configuration:
+def members(voters: str, learners: str = "", removed: str = "") -> MemberConfiguration:
     listed = (MemberInfo(ord(name), name, "", name in learners) for name in voters + learners)
-    return Configuration(tuple(listed), tuple(map(ord, removed)))
+    return MemberConfiguration(tuple(listed), tuple(map(ord, removed)))
 
 
 @pytest.mark.parametrize(
@@ -31,8 +35,8 @@ def members(voters: str, learners: str = "", removed: str = "") -> Configuration
         (members("a", removed="bc"), members("ab", removed="c"), False),
     ],
 )
-def test_lacks(own: Configuration, committed: Configuration, want: bool) -> None:
-    assert lacks(own, committed) is want
+def test_lacks(own: MemberConfiguration, committed: MemberConfiguration, want: bool) -> None:
+    assert lacks_membership_change(own, committed) is want
 
 
 LOG: list[Entry] = [(NOOP, 5, 2), (b"\x10x", 6, 2), (b"\x10y", 7, 3), (b"\x10z", 8, 3)]
@@ -40,7 +44,7 @@ COMMIT = 7
 
 
 def sent(index: int, term: int, *entries: Entry, prev: bytes = NOOP) -> msg.Append:
-    return msg.Append(9, 0, 0, index, term, list(entries), 0, checksum((prev, index, term)))
+    return msg.Append(9, 0, 0, index, term, list(entries), 0, entry_checksum((prev, index, term)))
 
 
 CONTRADICTIONS = {
@@ -58,7 +62,7 @@ CONTRADICTIONS = {
 
 @pytest.mark.parametrize(("append", "want"), CONTRADICTIONS.values(), ids=CONTRADICTIONS)
 def test_contradicts(append: msg.Append, want: int | None) -> None:
-    assert contradicts(LOG, COMMIT, append) == want
+    assert first_conflict_index(LOG, COMMIT, append) == want
 
 
 @pytest.mark.parametrize(
@@ -67,7 +71,7 @@ def test_contradicts(append: msg.Append, want: int | None) -> None:
         (msg.Append(1, 2, 3, 4, 5, [], 6, 7), 2),
         (msg.Heartbeat(1, 2, 3), 1),
         (msg.SnapshotChunk(1, 2, 3, 4, 5, 6, b"", 7), 1),
-        (msg.Ack(1, 2, 3, True, False, room=msg.Room.LOW), 1),
+        (msg.Ack(1, 2, 3, True, False, room=msg.DiskSpaceLevel.LOW), 1),
         (msg.PreVoteGranted(1, False, True), 1),
         (msg.Removed(1, True), 1),
         (Hello(2, "c", "a", "b", 1, "a:1", b"members"), 1),
@@ -87,8 +91,8 @@ def test_messages_are_read_with_and_without_their_newest_fields(
 def test_only_this_members_kept_directories_are_a_problem(tmp_path: Path) -> None:
     (tmp_path / "store.before-rejoin-1").mkdir()
     (tmp_path / "other.diverged-1").mkdir()
-    assert kept_problem(tmp_path / "store") is None
+    assert diverged_directory_warning(tmp_path / "store") is None
     (tmp_path / "store.diverged-1").mkdir()
     assert f"'wherry store dump {tmp_path}/store.diverged-1'" in (
-        kept_problem(tmp_path / "store") or ""
+        diverged_directory_warning(tmp_path / "store") or ""
     )

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from support import virtual_loop
 from wherry.client.endpoints import format_endpoints
-from wherry.store.rpc.channel import Endpoints
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.channel import StoreEndpoints
+from wherry.store.rpc.net import SocketNetwork
 
 LOCAL = "unix:///run/store.sock"
 
@@ -15,13 +15,13 @@ def test_a_store_that_came_later_is_asked_when_the_local_one_fails(tmp_path: Pat
     async def main() -> None:
         loop, others = asyncio.get_running_loop(), tmp_path / "stores"
         others.write_bytes(b"")
-        endpoints = Endpoints([LOCAL, f"file://{others}"], Sockets())
+        endpoints = StoreEndpoints([LOCAL, f"file://{others}"], SocketNetwork())
         others.write_bytes(format_endpoints(["10.0.0.2:2381"]))
         assert endpoints.pick(loop.time()) == LOCAL
-        endpoints.bar(LOCAL)
+        endpoints.mark_failed(LOCAL)
         assert endpoints.pick(loop.time()) == "10.0.0.2:2381"
         others.write_bytes(format_endpoints(["10.0.0.3:2381"]))
-        endpoints.bar("10.0.0.2:2381")
+        endpoints.mark_failed("10.0.0.2:2381")
         assert endpoints.pick(loop.time()) == "10.0.0.3:2381"
         await asyncio.sleep(2)
         assert endpoints.pick(loop.time()) == LOCAL

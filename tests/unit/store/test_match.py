@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.store.raft.match import Append, Matched, Reject, match
+from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries, match_entries
 
 
 class Log:
@@ -29,29 +29,44 @@ class Row:
     commit: int
     prev: tuple[int, int]
     terms: list[int]
-    want: Reject | Matched | Append
+    want: RejectEntries | AlreadyMatched | AppendMissing
     first: int = 1
 
 
 ROWS = (
-    Row("new entries at the end", [1, 1], 1, (2, 1), [1], Append(2, 1, 0)),
-    Row("a gap: go back to the end", [1, 1], 1, (4, 1), [1], Reject(3)),
-    Row("heartbeat that fits", [1, 1], 1, (2, 1), [], Matched(2)),
-    Row("heartbeat in the middle keeps the rest", [1, 1, 1], 1, (2, 1), [], Matched(2)),
-    Row("sent again, shorter: nothing is cut", [1, 1, 1, 1], 1, (1, 1), [1, 1], Matched(3)),
-    Row("overlapping: only the rest is appended", [1, 1, 1], 1, (1, 1), [1, 1, 1], Append(3, 1, 2)),
-    Row("a real conflict is cut", [1, 1, 2, 2], 2, (2, 1), [3, 3], Append(2, 1, 0)),
-    Row("conflict behind a match", [1, 1, 2, 2], 2, (2, 1), [2, 3], Append(3, 2, 1)),
-    Row("prev conflicts: go on from the commit", [1, 1, 2, 2, 2], 2, (5, 3), [3], Reject(3)),
-    Row("all committed already", [1, 1, 1], 3, (1, 1), [1], Matched(3)),
-    Row("partly committed", [1, 1, 1], 2, (1, 1), [1, 1, 4], Append(3, 1, 2)),
-    Row("before what a snapshot holds", [1, 1, 1], 3, (1, 1), [1, 1, 2], Append(3, 1, 2), first=3),
+    Row("new entries at the end", [1, 1], 1, (2, 1), [1], AppendMissing(2, 1, 0)),
+    Row("a gap: go back to the end", [1, 1], 1, (4, 1), [1], RejectEntries(3)),
+    Row("heartbeat that fits", [1, 1], 1, (2, 1), [], AlreadyMatched(2)),
+    Row("heartbeat in the middle keeps the rest", [1, 1, 1], 1, (2, 1), [], AlreadyMatched(2)),
+    Row("sent again, shorter: nothing is cut", [1, 1, 1, 1], 1, (1, 1), [1, 1], AlreadyMatched(3)),
+    Row(
+        "overlapping: only the rest is appended",
+        [1, 1, 1],
+        1,
+        (1, 1),
+        [1, 1, 1],
+        AppendMissing(3, 1, 2),
+    ),
+    Row("a real conflict is cut", [1, 1, 2, 2], 2, (2, 1), [3, 3], AppendMissing(2, 1, 0)),
+    Row("conflict behind a match", [1, 1, 2, 2], 2, (2, 1), [2, 3], AppendMissing(3, 2, 1)),
+    Row("prev conflicts: go on from the commit", [1, 1, 2, 2, 2], 2, (5, 3), [3], RejectEntries(3)),
+    Row("all committed already", [1, 1, 1], 3, (1, 1), [1], AlreadyMatched(3)),
+    Row("partly committed", [1, 1, 1], 2, (1, 1), [1, 1, 4], AppendMissing(3, 1, 2)),
+    Row(
+        "before what a snapshot holds",
+        [1, 1, 1],
+        3,
+        (1, 1),
+        [1, 1, 2],
+        AppendMissing(3, 1, 2),
+        first=3,
+    ),
 )
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.id)
 def test_match(row: Row) -> None:
-    got = match(
+    got = match_entries(
         Log(row.log, row.first),
         commit=row.commit,
         last=len(row.log),
@@ -80,7 +95,7 @@ def test_committed_entries_are_never_cut_and_the_logs_agree_afterwards(
     commit = data.draw(st.integers(1, common))
     prev = data.draw(st.integers(1, len(leaders)))
     terms = leaders[prev : prev + data.draw(st.integers(0, 5))]
-    got = match(
+    got = match_entries(
         Log(mine),
         commit=commit,
         last=len(mine),
@@ -89,12 +104,12 @@ def test_committed_entries_are_never_cut_and_the_logs_agree_afterwards(
         terms=terms,
     )
     match got:
-        case Append(index, _, skip):
+        case AppendMissing(index, _, skip):
             assert index >= commit
             result = mine[:index] + terms[skip:]
             assert result == leaders[: len(result)]
-        case Matched(index):
+        case AlreadyMatched(index):
             assert index >= commit
             assert mine[:index] == leaders[:index]
-        case Reject(next_index):
+        case RejectEntries(next_index):
             assert commit < next_index <= len(mine) + 1

@@ -29,15 +29,15 @@ from wherry.store.members.membership import (
     NOT_IN_SYNC,
     UNHEALTHY,
     AddMember,
-    Configuration,
-    Progress,
+    MemberConfiguration,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
-    initial,
+    ReplicationProgress,
+    initial_configuration,
 )
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RemovedError
 from wherry.store.raft.wal import CONFIGURATION
 
@@ -49,7 +49,7 @@ def split(world: Cluster, *apart: Member) -> None:
 
 async def other_leader(world: Cluster, *old: Member) -> Member:
     def found() -> list[Member]:
-        return [one for one in world.leaders() if one not in old and node(one).ready]
+        return [one for one in world.leaders() if one not in old and node(one).is_ready]
 
     await eventually(lambda: bool(found()))
     return found()[0]
@@ -65,17 +65,17 @@ def test_a_learner_is_given_everything_and_counts_for_nothing() -> None:
         asked = [*others(world, leader, learner)]
         taps = {one.name: world.network.tap(one.name) for one in world.members.values()}
         split(world, leader, learner)
-        write: list[int | Lost] = []
-        read: list[int | Lost] = []
+        write: list[int | NoResult] = []
+        read: list[int | NoResult] = []
         node(leader).propose(b"00000003", write.append)
         node(leader).read_index(read.append)
         await eventually(lambda: bool(write and read), within_s=2)
-        assert (write, read) == ([Lost.UNKNOWN], [Lost.NOT_LEADER])
+        assert (write, read) == ([NoResult.UNKNOWN], [NoResult.NOT_LEADER])
         await other_leader(world, leader)
         assert not any(isinstance(one, msg.PreVote | msg.RequestVote) for one in taps["d"])
         await world.kill(asked[0].name)
         await asyncio.sleep(5)
-        assert not any(node(one).is_leader and node(one).ready for one in world.alive())
+        assert not any(node(one).is_leader and node(one).is_ready for one in world.alive())
         assert not any(isinstance(one, msg.Vote | msg.PreVoteGranted) for one in taps["d"])
         await world.stop()
 
@@ -86,7 +86,7 @@ def test_one_grows_to_three_under_load() -> None:
     async def main() -> None:
         world = cluster("a", snapshot_count=20)
         leader = await world.leader()
-        given: list[int | Lost] = []
+        given: list[int | NoResult] = []
         for value in range(1, 301):
             node(leader).propose(b"%08d" % value, given.append)
             if value == 100:
@@ -100,7 +100,7 @@ def test_one_grows_to_three_under_load() -> None:
             await asyncio.sleep(0.001)
         await eventually(lambda: given == list(range(300)))
         await eventually(lambda: all(len(one.machine.log) == 300 for one in world.alive()))
-        await eventually(lambda: not any(node(one).fresh for one in world.alive()))
+        await eventually(lambda: not any(node(one).has_fresh_disk for one in world.alive()))
         await world.kill("a")
         assert await propose(await world.leader(), 301) == [300]
         await world.stop()
@@ -138,7 +138,7 @@ def test_no_leader_removes_itself() -> None:
         world = cluster()
         leader = await settled(world)
         assert await change(world, RemoveMember(node(leader).member_id)) == UNHEALTHY
-        assert node(leader).hand_over()
+        assert node(leader).transfer_leadership()
         await other_leader(world, leader)
         await change(world, RemoveMember(node(leader).member_id))
         await eventually(lambda: leader.node is None)
@@ -153,15 +153,17 @@ def test_the_leader_is_moved_to_whom_one_says_while_writes_go_on() -> None:
         world = cluster()
         leader = await settled(world)
         target = others(world, leader)[-1]
-        answers: list[int | Lost] = []
+        answers: list[int | NoResult] = []
         for value in range(1, 200):
             if node(leader).is_leader:
                 node(leader).propose(b"%08d" % value, answers.append)
             if value == 100:
-                assert node(leader).hand_over(target.name)
+                assert node(leader).transfer_leadership(target.name)
             await asyncio.sleep(0.001)
         await eventually(lambda: world.leaders() == [target], within_s=0.3)
-        assert Lost.UNKNOWN not in answers, "what is not appended may be asked of the next leader"
+        assert NoResult.UNKNOWN not in answers, (
+            "what is not appended may be asked of the next leader"
+        )
         await world.stop()
 
     run(main())
@@ -190,7 +192,7 @@ def test_two_changes_at_once_are_refused() -> None:
         leader = await settled(world)
         first = ask(leader, AddMember("d", "d:1", learner=True))
         second = ask(leader, AddMember("e", "e:1"))
-        assert second == [Lost.BUSY]
+        assert second == [NoResult.BUSY]
         await eventually(lambda: bool(first))
         assert isinstance(first[0], tuple)
         await world.stop()
@@ -208,7 +210,7 @@ def test_a_new_leader_changes_nothing_before_its_own_term_is_committed() -> None
         new = await other_leader(world, leader)
         raft = core(new)
         raft._SyncObj__noopIDx = raft.commit + 1
-        assert ask(new, RemoveMember(node(leader).member_id)) == [Lost.BUSY]
+        assert ask(new, RemoveMember(node(leader).member_id)) == [NoResult.BUSY]
         await world.stop()
 
     run(main())
@@ -228,7 +230,7 @@ def test_a_change_that_another_leader_cuts_off_is_reverted() -> None:
         world.network.heal()
         await eventually(lambda: old.machine.log == [1])
         assert node(old).configuration == before
-        assert asked == [Lost.UNKNOWN]
+        assert asked == [NoResult.UNKNOWN]
         assert "d" not in core(old)._peers
         await world.stop()
 
@@ -250,7 +252,7 @@ def test_members_crash_at_any_sync_while_members_change(at: int) -> None:
             member.disk.crash_after = None
         world.start_all()
         now = await world.leader()
-        await eventually(lambda: not any(node(one).fresh for one in world.alive()))
+        await eventually(lambda: not any(node(one).has_fresh_disk for one in world.alive()))
         got = await propose(now, 3)
         assert isinstance(got[0], int)
         await eventually(lambda: len({node(one).members for one in world.alive()}) == 1)
@@ -300,7 +302,7 @@ def test_a_wiped_member_returns_as_a_learner_under_a_new_id_and_is_promoted() ->
         world.start(wiped.name)
 
         def voter() -> bool:
-            now = node(leader).members.named(wiped.name)
+            now = node(leader).members.find_by_name(wiped.name)
             assert now is not None
             seen.add((now.id == before, now.learner))
             return not now.learner and now.id != before
@@ -308,7 +310,7 @@ def test_a_wiped_member_returns_as_a_learner_under_a_new_id_and_is_promoted() ->
         await eventually(voter)
         assert seen == {(True, False), (False, True), (False, False)}
         assert before in node(leader).members.removed
-        await eventually(lambda: not node(wiped).fresh)
+        await eventually(lambda: not node(wiped).has_fresh_disk)
         assert wiped.machine.log == list(range(1, 51))
         split(world, leader)  # it may vote now
         await other_leader(world, leader)
@@ -353,11 +355,15 @@ def test_an_old_disk_of_a_replaced_member_returns_under_another_id() -> None:
         old = lost.disk
         lost.disk = SimDisk(world.rng)
         world.start(lost.name)
-        await eventually(lambda: bool(node(leader).members.removed) and not node(lost).fresh)
+        await eventually(
+            lambda: bool(node(leader).members.removed) and not node(lost).has_fresh_disk
+        )
         await world.kill(lost.name)
         lost.disk = old
         world.start(lost.name)
-        await eventually(lambda: len(node(leader).members.removed) == 2 and not node(lost).fresh)
+        await eventually(
+            lambda: len(node(leader).members.removed) == 2 and not node(lost).has_fresh_disk
+        )
         await eventually(lambda: not node(leader).members.learners)
         assert node(lost).member_id == number(node(leader).members, lost.name)
         await world.stop()
@@ -379,10 +385,10 @@ def test_a_new_disk_takes_an_id_only_when_that_is_agreed() -> None:
         await asyncio.sleep(0.01)
         term, raft = node(leader).term, core(wiped)
         before = raft.configuration
-        active = Progress({one.id for one in before.members}, {}, 1)
+        active = ReplicationProgress({one.id for one in before.members}, {}, 1)
         own = number(before, wiped.name)
-        replaced = membership.change(before, ReplaceMember(own), raft.member_id, active)
-        assert isinstance(replaced, Configuration)
+        replaced = membership.apply_change(before, ReplaceMember(own), raft.member_id, active)
+        assert isinstance(replaced, MemberConfiguration)
         entry = (CONFIGURATION + membership.encode(replaced), 2, term)
         node(wiped).receive(leader.name, msg.Append(term, 0, 1, 1, 0, [entry]))
         await asyncio.sleep(0.1)
@@ -397,7 +403,9 @@ def test_a_new_disk_takes_an_id_only_when_that_is_agreed() -> None:
 
 
 def test_ids_follow_from_cluster_and_name() -> None:
-    one = initial("c", ("a", "b"), ("h1:1", "h2:1"))
-    assert [m.id for m in one.members] == [m.id for m in initial("c", ("b", "a")).members]
-    assert one.members[0].id != initial("d", ("a",)).members[0].id
-    assert isinstance(one, Configuration)
+    one = initial_configuration("c", ("a", "b"), ("h1:1", "h2:1"))
+    assert [m.id for m in one.members] == [
+        m.id for m in initial_configuration("c", ("b", "a")).members
+    ]
+    assert one.members[0].id != initial_configuration("d", ("a",)).members[0].id
+    assert isinstance(one, MemberConfiguration)

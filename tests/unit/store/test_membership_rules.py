@@ -17,30 +17,30 @@ from wherry.store.members.membership import (
     UNHEALTHY,
     AddMember,
     Change,
-    Configuration,
+    MemberConfiguration,
     MemberError,
     MemberInfo,
-    Progress,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
+    ReplicationProgress,
     UpdateMember,
 )
 
 
-def members(voters: int, *, learners: int = 0, unnamed: int = 0) -> Configuration:
+def members(voters: int, *, learners: int = 0, unnamed: int = 0) -> MemberConfiguration:
     """Return members 1, 2, ...: voters first, of which the last ones never started."""
     made = []
     for number in range(1, voters + learners + 1):
         started = number <= voters - unnamed or number > voters
         name = f"m{number}" if started else ""
         made.append(MemberInfo(number, name, f"h{number}:1", number > voters))
-    return Configuration(tuple(made))
+    return MemberConfiguration(tuple(made))
 
 
-def healthy(configuration: Configuration, *down: int) -> Progress:
+def healthy(configuration: MemberConfiguration, *down: int) -> ReplicationProgress:
     ids = {one.id for one in configuration.members} - set(down)
-    return Progress(ids, dict.fromkeys(ids, 100), 100)
+    return ReplicationProgress(ids, dict.fromkeys(ids, 100), 100)
 
 
 ADD = AddMember("new", "new:1")
@@ -76,14 +76,14 @@ LEARNER = AddMember("new", "new:1", learner=True)
     ],
 )
 def test_what_is_refused(
-    before: Configuration, down: tuple[int, ...], asked: Change, expected: MemberError
+    before: MemberConfiguration, down: tuple[int, ...], asked: Change, expected: MemberError
 ) -> None:
-    assert membership.change(before, asked, 50, healthy(before, *down)) == expected
+    assert membership.apply_change(before, asked, 50, healthy(before, *down)) == expected
 
 
-def after(before: Configuration, asked: Change, *down: int) -> Configuration:
-    got = membership.change(before, asked, 50, healthy(before, *down))
-    assert isinstance(got, Configuration), got
+def after(before: MemberConfiguration, asked: Change, *down: int) -> MemberConfiguration:
+    got = membership.apply_change(before, asked, 50, healthy(before, *down))
+    assert isinstance(got, MemberConfiguration), got
     return got
 
 
@@ -110,7 +110,7 @@ def test_a_member_with_a_new_disk_goes_on_as_a_learner_under_another_id() -> Non
 
 def test_an_id_is_never_given_twice() -> None:
     removed = after(members(3), RemoveMember(3))
-    assert membership.change(removed, ADD, 3, healthy(removed)) == ID_EXISTS
+    assert membership.apply_change(removed, ADD, 3, healthy(removed)) == ID_EXISTS
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_an_id_is_never_given_twice() -> None:
      (98_999, 100_000, False, False), (100, 100, True, False)],
 )  # fmt: skip
 def test_who_is_in_sync(matched: int, last: int, *, unsure: bool, expected: bool) -> None:
-    progress = Progress({4}, {4: matched}, last, {4} if unsure else set())
+    progress = ReplicationProgress({4}, {4: matched}, last, {4} if unsure else set())
     assert progress.in_sync(4) is expected
 
 

@@ -11,6 +11,7 @@ from support.search import sized
 from wherry.store.kv import (
     CompactedError,
     Compare,
+    CompareTarget,
     DeleteRange,
     Event,
     FutureRevisionError,
@@ -20,18 +21,17 @@ from wherry.store.kv import (
     PutResult,
     Range,
     RangeResult,
-    Target,
 )
 from wherry.store.mvcc.entry import (
     NOBODY,
     Command,
+    CommandOrigin,
     Compact,
     Done,
     Expire,
     Forget,
     Grant,
     Granted,
-    Origin,
     Outcome,
     Refused,
     Register,
@@ -39,7 +39,7 @@ from wherry.store.mvcc.entry import (
     Revoke,
     Transacted,
     encode_command,
-    transaction,
+    transaction_command,
     txn_result,
 )
 from wherry.store.mvcc.state_machine import MAX_SESSIONS, MvccState
@@ -54,9 +54,9 @@ def txn(
     success: Sequence[Op],
     compares: Sequence[Compare] = (),
     failure: Sequence[Op] = (),
-    origin: Origin = NOBODY,
+    origin: CommandOrigin = NOBODY,
 ) -> Outcome:
-    return do(state, transaction(origin, compares, success, failure))
+    return do(state, transaction_command(origin, compares, success, failure))
 
 
 def keys(state: MvccState, revision: int = 0) -> dict[bytes, bytes]:
@@ -72,22 +72,22 @@ class Row:
 
 # The state: revision 4; a created at 2 and changed at 4 (lease 7), b created at 3.
 COMPARISONS = (
-    Row("absent key has version 0", Compare(b"x", Target.VERSION, "=", 0), True),
-    Row("absent key has create revision 0", Compare(b"x", Target.CREATE, "=", 0), True),
-    Row("absent key has mod revision 0", Compare(b"x", Target.MOD, "<", 1), True),
-    Row("absent key has no lease", Compare(b"x", Target.LEASE, "=", 0), True),
-    Row("absent key equals no value", Compare(b"x", Target.VALUE, "=", b""), False),
-    Row("absent key differs from no value", Compare(b"x", Target.VALUE, "!=", b"v"), False),
-    Row("version counts changes", Compare(b"a", Target.VERSION, "=", 2), True),
-    Row("create revision stays", Compare(b"a", Target.CREATE, "=", 2), True),
-    Row("mod revision moves", Compare(b"a", Target.MOD, "=", 4), True),
-    Row("greater", Compare(b"a", Target.MOD, ">", 3), True),
-    Row("not greater", Compare(b"a", Target.MOD, ">", 4), False),
-    Row("less", Compare(b"b", Target.MOD, "<", 4), True),
-    Row("different", Compare(b"b", Target.MOD, "!=", 4), True),
-    Row("value", Compare(b"a", Target.VALUE, "=", b"2"), True),
-    Row("value order", Compare(b"a", Target.VALUE, "<", b"3"), True),
-    Row("lease", Compare(b"a", Target.LEASE, "=", 7), True),
+    Row("absent key has version 0", Compare(b"x", CompareTarget.VERSION, "=", 0), True),
+    Row("absent key has create revision 0", Compare(b"x", CompareTarget.CREATE, "=", 0), True),
+    Row("absent key has mod revision 0", Compare(b"x", CompareTarget.MOD, "<", 1), True),
+    Row("absent key has no lease", Compare(b"x", CompareTarget.LEASE, "=", 0), True),
+    Row("absent key equals no value", Compare(b"x", CompareTarget.VALUE, "=", b""), False),
+    Row("absent key differs from no value", Compare(b"x", CompareTarget.VALUE, "!=", b"v"), False),
+    Row("version counts changes", Compare(b"a", CompareTarget.VERSION, "=", 2), True),
+    Row("create revision stays", Compare(b"a", CompareTarget.CREATE, "=", 2), True),
+    Row("mod revision moves", Compare(b"a", CompareTarget.MOD, "=", 4), True),
+    Row("greater", Compare(b"a", CompareTarget.MOD, ">", 3), True),
+    Row("not greater", Compare(b"a", CompareTarget.MOD, ">", 4), False),
+    Row("less", Compare(b"b", CompareTarget.MOD, "<", 4), True),
+    Row("different", Compare(b"b", CompareTarget.MOD, "!=", 4), True),
+    Row("value", Compare(b"a", CompareTarget.VALUE, "=", b"2"), True),
+    Row("value order", Compare(b"a", CompareTarget.VALUE, "<", b"3"), True),
+    Row("lease", Compare(b"a", CompareTarget.LEASE, "=", 7), True),
 )
 
 
@@ -118,7 +118,7 @@ def test_one_transaction_is_one_revision_and_sees_its_own_writes() -> None:
     assert isinstance(after, RangeResult)
     assert [kv.key for kv in before.kvs] == [b"a", b"b", b"c"]
     assert [kv.key for kv in after.kvs] == [b"c"]
-    (events,) = state.events(2, 3)
+    (events,) = state.events_between(2, 3)
     assert [(e.kv.key, e.deleted, e.kv.mod_revision) for e in events] == [
         (b"c", False, 3),
         (b"a", True, 3),
@@ -143,7 +143,7 @@ def test_a_missing_lease_refuses_the_whole_transaction() -> None:
 )
 def test_what_must_not_be_proposed(ops: list[Op], why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        transaction(NOBODY, [], ops, [])
+        transaction_command(NOBODY, [], ops, [])
 
 
 def test_leases_take_their_keys_along_in_one_revision() -> None:
@@ -156,7 +156,7 @@ def test_leases_take_their_keys_along_in_one_revision() -> None:
     assert do(state, Expire(((lease, 999),))) == Done(3), "another grant of the id: not hit"
     assert do(state, Revoke(NOBODY, lease)) == Done(4)
     assert keys(state) == {b"c": b"2"}
-    assert [e.kv.key for events in state.events(3, 4) for e in events] == [b"a", b"b"]
+    assert [e.kv.key for events in state.events_between(3, 4) for e in events] == [b"a", b"b"]
     assert do(state, Revoke(NOBODY, lease)) == Refused("lease_not_found")
     assert do(state, Grant(NOBODY, 10, 77)) == Granted(77, 10, 4)
     assert do(state, Grant(NOBODY, 10, 77)) == Refused("lease_exists")
@@ -176,10 +176,10 @@ def test_compaction_limits_reads_and_watches() -> None:
     with pytest.raises(FutureRevisionError):
         keys(state, 8)
     with pytest.raises(CompactedError):
-        list(state.events(3, 7))
-    assert len(list(state.events(4, 7))) == 3
+        list(state.events_between(3, 7))
+    assert len(list(state.events_between(4, 7))) == 3
     assert do(state, Compact(NOBODY, 7)) == Done(7)
-    while state.sweep():
+    while state.sweep_compacted():
         pass
     assert (state.size_bytes, state.all_keys()) == (0, []), "nothing of a deleted key stays"
 
@@ -188,12 +188,12 @@ def test_a_retried_command_is_applied_once() -> None:
     state = MvccState()
     session = do(state, Register())
     assert isinstance(session, Registered)
-    origin = Origin(session.session, 1, 1)
+    origin = CommandOrigin(session.session, 1, 1)
     first = txn(state, [Put(b"a", b"1")], origin=origin)
-    txn(state, [Put(b"a", b"2")], origin=Origin(session.session, 3, 1))
+    txn(state, [Put(b"a", b"2")], origin=CommandOrigin(session.session, 3, 1))
     assert txn(state, [Put(b"a", b"1")], origin=origin) == first
     assert keys(state) == {b"a": b"2"}
-    third = Origin(session.session, 4, 4)  # says: everything before 4 has arrived
+    third = CommandOrigin(session.session, 4, 4)  # says: everything before 4 has arrived
     txn(state, [Put(b"b", b"1")], origin=third)
     assert txn(state, [Put(b"a", b"1")], origin=origin) == Refused("stale_seq")
     do(state, Forget(session.session))
@@ -204,7 +204,7 @@ def test_a_retried_command_is_applied_once() -> None:
 def test_refusals_are_remembered_too() -> None:
     state = MvccState()
     do(state, Register())
-    origin = Origin(1, 1, 1)
+    origin = CommandOrigin(1, 1, 1)
     assert txn(state, [Put(b"a", b"", 5)], origin=origin) == Refused("lease_not_found")
     do(state, Grant(NOBODY, 10, 5))
     assert txn(state, [Put(b"a", b"", 5)], origin=origin) == Refused("lease_not_found")
@@ -214,10 +214,12 @@ def test_sessions_are_bounded_and_the_least_recently_used_goes() -> None:
     state = MvccState()
     for _ in range(MAX_SESSIONS):
         do(state, Register())
-    txn(state, [Put(b"a", b"1")], origin=Origin(1, 1, 1))
+    txn(state, [Put(b"a", b"1")], origin=CommandOrigin(1, 1, 1))
     do(state, Register())
-    assert isinstance(txn(state, [Put(b"a", b"2")], origin=Origin(1, 2, 2)), Transacted)
-    assert txn(state, [Put(b"a", b"3")], origin=Origin(2, 1, 1)) == Refused("session_expired")
+    assert isinstance(txn(state, [Put(b"a", b"2")], origin=CommandOrigin(1, 2, 2)), Transacted)
+    assert txn(state, [Put(b"a", b"3")], origin=CommandOrigin(2, 1, 1)) == Refused(
+        "session_expired"
+    )
 
 
 def test_a_snapshot_is_of_one_moment_although_the_state_moves_on() -> None:
@@ -232,7 +234,7 @@ def test_a_snapshot_is_of_one_moment_although_the_state_moves_on() -> None:
         taken = [next(chunks)]
         for n in range(50, 100):
             txn(state, [Put(b"k%02d" % (n % 30), b"%d" % n), DeleteRange(b"k%02d" % (n % 7 + 40))])
-            assert not state.sweep(), "nothing is freed while a snapshot is read"
+            assert not state.sweep_compacted(), "nothing is freed while a snapshot is read"
         do(state, Compact(NOBODY, 90))
         taken += list(chunks)
     restored = MvccState()
@@ -252,7 +254,7 @@ branch = st.lists(st.one_of(put, delete, read), max_size=3)
 compare = st.builds(
     Compare,
     key,
-    st.sampled_from([Target.VERSION, Target.MOD]),
+    st.sampled_from([CompareTarget.VERSION, CompareTarget.MOD]),
     st.sampled_from("=<>"),
     st.integers(0, 6),
 )
@@ -314,7 +316,7 @@ def test_the_state_machine_agrees_with_the_naive_model(steps: list[tuple[object,
         state = advance(state, model, one)
     check(state, model)
     digest = state.digest()
-    while state.sweep(limit=1):
+    while state.sweep_compacted(limit=1):
         assert state.digest() == digest, "freeing memory is not observable"
     check(state, model)
 
@@ -323,7 +325,7 @@ def advance(state: MvccState, model: Model, one: tuple[object, ...]) -> MvccStat
     match one:
         case ("txn", list(compares), list(success), list(failure)):
             try:
-                command = transaction(NOBODY, compares, success, failure)
+                command = transaction_command(NOBODY, compares, success, failure)
             except ValueError:
                 return state
             got = do(state, command)
@@ -345,7 +347,7 @@ def advance(state: MvccState, model: Model, one: tuple[object, ...]) -> MvccStat
             if isinstance(do(state, Compact(NOBODY, revision)), Done):
                 model.compacted = revision
         case ("sweep",):
-            state.sweep(limit=2)
+            state.sweep_compacted(limit=2)
         case ("restore",):
             copy = MvccState()
             copy.restore(list(state.snapshot().chunks(size_bytes=10)))
@@ -366,7 +368,7 @@ def check(state: MvccState, model: Model) -> None:
             assert list(got.kvs) == (all_of[: op.limit] if op.limit else all_of)
             assert got.count == len(all_of)
     after = max(1, model.compacted)
-    got_events = [list(events) for events in state.events(after, model.now)]
+    got_events = [list(events) for events in state.events_between(after, model.now)]
     want_events = [model.events[r] for r in range(after + 1, model.now + 1)]
     assert [[(e.kv, e.deleted) for e in r] for r in got_events] == [
         [(e.kv, e.deleted) for e in r] for r in want_events

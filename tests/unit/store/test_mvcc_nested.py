@@ -8,14 +8,14 @@ import pytest
 
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
-    Nested,
     NestedResult,
+    NestedTxn,
     Op,
     Put,
     PutResult,
     Range,
-    Target,
 )
 from wherry.store.mvcc.entry import (
     FUTURE_REVISION,
@@ -34,10 +34,10 @@ from wherry.store.mvcc.entry import (
     Txn,
     decode_command,
     encode_command,
-    transaction,
+    transaction_command,
     txn_result,
 )
-from wherry.store.mvcc.snapshot import FORMAT, Header
+from wherry.store.mvcc.snapshot import FORMAT, MvccSnapshotHeader
 from wherry.store.mvcc.state_machine import MvccState
 
 
@@ -47,21 +47,21 @@ def txn(
     compares: Sequence[Compare] = (),
     failure: Sequence[Op] = (),
 ) -> Outcome:
-    return state.apply(encode_command(transaction(NOBODY, compares, success, failure)))
+    return state.apply(encode_command(transaction_command(NOBODY, compares, success, failure)))
 
 
 def value(state: MvccState, key: bytes) -> bytes | None:
-    kv = state.current(key)
+    kv = state.current_version(key)
     return kv.value if kv else None
 
 
-IS_1 = Compare(b"a", Target.VALUE, "=", b"1")
+IS_1 = Compare(b"a", CompareTarget.VALUE, "=", b"1")
 
 
 def test_a_nested_transaction_is_decided_before_anything_is_written() -> None:
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
-    nested = Nested([IS_1], [Put(b"n", b"then")], [Put(b"n", b"else")])
+    nested = NestedTxn([IS_1], [Put(b"n", b"then")], [Put(b"n", b"else")])
     done = txn(state, [Put(b"a", b"2"), nested])
     assert isinstance(done, Transacted)
     result = txn_result(done)
@@ -73,11 +73,11 @@ def test_a_nested_transaction_is_decided_before_anything_is_written() -> None:
 
 def test_a_refusal_deep_inside_leaves_everything_as_it_was() -> None:
     state = MvccState()
-    deep = Nested([], [Nested([], [Put(b"x", b"", 4711)])])
+    deep = NestedTxn([], [NestedTxn([], [Put(b"x", b"", 4711)])])
     before = state.revision
     assert txn(state, [Put(b"a", b"1"), deep]) == Refused(LEASE_NOT_FOUND)
-    assert (state.revision, state.live_count) == (before, 0)
-    elsewhere = Nested([IS_1], [Put(b"x", b"", 4711)], [Put(b"y", b"")])
+    assert (state.revision, state.live_key_count) == (before, 0)
+    elsewhere = NestedTxn([IS_1], [Put(b"x", b"", 4711)], [Put(b"y", b"")])
     assert isinstance(txn(state, [elsewhere]), Transacted), "the branch not taken stops nothing"
 
 
@@ -85,10 +85,10 @@ def test_each_level_goes_by_its_own_comparison() -> None:
     """Decided from the outside in, as they are performed."""
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
-    absent = Compare(b"a", Target.VERSION, "=", 0)
-    inner = Nested([absent], [Put(b"i", b"then")], [Put(b"i", b"else")])
-    after = Nested([absent], [Put(b"f", b"then")], [Put(b"f", b"else")])
-    done = txn(state, [Nested([IS_1], [inner], [Put(b"o", b"else")]), after])
+    absent = Compare(b"a", CompareTarget.VERSION, "=", 0)
+    inner = NestedTxn([absent], [Put(b"i", b"then")], [Put(b"i", b"else")])
+    after = NestedTxn([absent], [Put(b"f", b"then")], [Put(b"f", b"else")])
+    done = txn(state, [NestedTxn([IS_1], [inner], [Put(b"o", b"else")]), after])
     assert isinstance(done, Transacted)
     written = [PutResult(None)]
     wanted = [NestedResult(True, [NestedResult(False, written)]), NestedResult(False, written)]
@@ -98,8 +98,8 @@ def test_each_level_goes_by_its_own_comparison() -> None:
 
 def test_a_read_within_sees_what_was_written_before_it() -> None:
     state = MvccState()
-    read = Nested([], [Range(b"a")])
-    done = txn(state, [Put(b"a", b"1"), Nested([], [Put(b"b", b"2"), Range(b"a", b"c")]), read])
+    read = NestedTxn([], [Range(b"a")])
+    done = txn(state, [Put(b"a", b"1"), NestedTxn([], [Put(b"b", b"2"), Range(b"a", b"c")]), read])
     assert isinstance(done, Transacted)
     _, both, one = txn_result(done).results
     assert isinstance(both, NestedResult)
@@ -112,10 +112,10 @@ def test_a_read_within_sees_what_was_written_before_it() -> None:
 def test_what_cannot_be_written_is_said_before_what_cannot_be_read() -> None:
     """As in etcd, on all levels together."""
     state = MvccState()
-    unreadable = Nested([], [Range(b"a", revision=99)])
+    unreadable = NestedTxn([], [Range(b"a", revision=99)])
     assert txn(state, [unreadable, Put(b"x", b"")]) == Refused(FUTURE_REVISION)
     assert txn(state, [unreadable, Put(b"x", b"", 4711)]) == Refused(LEASE_NOT_FOUND)
-    assert state.live_count == 0
+    assert state.live_key_count == 0
 
 
 @dataclass(frozen=True)
@@ -126,12 +126,12 @@ class Row:
 
 
 RANGES = (  # a1 and a2 were written once, b twice
-    Row("all", Compare(b"a", Target.VERSION, "=", 1, b"b"), True),
-    Row("not all", Compare(b"a", Target.VERSION, "=", 1, b"c"), False),
-    Row("from a key on", Compare(b"a", Target.VERSION, ">", 0, b"\0"), True),
-    Row("none: as one that is absent", Compare(b"x", Target.VERSION, "=", 0, b"y"), True),
-    Row("none: no value holds", Compare(b"x", Target.VALUE, "!=", b"v", b"y"), False),
-    Row("an empty range is none", Compare(b"b", Target.VERSION, "=", 0, b"a"), True),
+    Row("all", Compare(b"a", CompareTarget.VERSION, "=", 1, b"b"), True),
+    Row("not all", Compare(b"a", CompareTarget.VERSION, "=", 1, b"c"), False),
+    Row("from a key on", Compare(b"a", CompareTarget.VERSION, ">", 0, b"\0"), True),
+    Row("none: as one that is absent", Compare(b"x", CompareTarget.VERSION, "=", 0, b"y"), True),
+    Row("none: no value holds", Compare(b"x", CompareTarget.VALUE, "!=", b"v", b"y"), False),
+    Row("an empty range is none", Compare(b"b", CompareTarget.VERSION, "=", 0, b"a"), True),
 )
 
 
@@ -143,7 +143,7 @@ def test_comparisons_of_ranges(row: Row) -> None:
     done = txn(state, [], [row.compare])
     assert isinstance(done, Transacted)
     assert done.succeeded is row.holds
-    nested = txn(state, [Nested([row.compare], [])])
+    nested = txn(state, [NestedTxn([row.compare], [])])
     assert isinstance(nested, Transacted)
     assert txn_result(nested).results == [NestedResult(row.holds, [])]
 
@@ -157,7 +157,7 @@ def test_updates_keep_what_they_are_told_to() -> None:
     assert (value(state, b"a"), state.leases[7].keys) == (b"2", {b"a"})
     txn(state, [Put(b"a", b"", ignore_value=True)])
     assert (value(state, b"a"), state.leases[7].keys) == (b"2", set())
-    kv = state.current(b"a")
+    kv = state.current_version(b"a")
     assert kv is not None
     assert kv.version == 3
 
@@ -166,7 +166,11 @@ def test_under_an_alarm_only_deletions_are_done() -> None:
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
     assert state.apply(encode_command(Alarm(NOBODY, 5, NOSPACE, active=True))) == Done(2)
-    for refused in ([Put(b"a", b"2")], [Nested([], [Put(b"b", b"")])], [Put(b"a", b"", 0, True)]):
+    for refused in (
+        [Put(b"a", b"2")],
+        [NestedTxn([], [Put(b"b", b"")])],
+        [Put(b"a", b"", 0, True)],
+    ):
         assert txn(state, refused) == Refused(NO_SPACE)
     assert state.apply(encode_command(Grant(NOBODY, 60))) == Refused(NO_SPACE)
     assert isinstance(txn(state, [DeleteRange(b"a"), Range(b"a")]), Transacted)
@@ -182,38 +186,40 @@ CONFLICTS: tuple[tuple[str, Sequence[Op]], ...] = (
     ("twice", [Put(b"a", b""), Put(b"a", b"")]),
     ("put and deleted", [DeleteRange(b"a", b"c"), Put(b"b", b"")]),
     ("updated and put", [Put(b"a", b"", ignore_value=True), Put(b"a", b"")]),
-    ("with the level around", [Put(b"a", b""), Nested([], [], [Put(b"a", b"")])]),
-    ("deleted around", [Nested([], [Put(b"a", b"")]), DeleteRange(b"a")]),
-    ("deleted within", [Nested([], [DeleteRange(b"a")]), Put(b"a", b"")]),
-    ("two nested ones", [Nested([], [Put(b"a", b"")]), Nested([], [], [Put(b"a", b"")])]),
-    ("far inside", [Nested([], [Nested([], [Put(b"a", b""), Put(b"a", b"")])])]),
+    ("with the level around", [Put(b"a", b""), NestedTxn([], [], [Put(b"a", b"")])]),
+    ("deleted around", [NestedTxn([], [Put(b"a", b"")]), DeleteRange(b"a")]),
+    ("deleted within", [NestedTxn([], [DeleteRange(b"a")]), Put(b"a", b"")]),
+    ("two nested ones", [NestedTxn([], [Put(b"a", b"")]), NestedTxn([], [], [Put(b"a", b"")])]),
+    ("far inside", [NestedTxn([], [NestedTxn([], [Put(b"a", b""), Put(b"a", b"")])])]),
 )
 
 
 @pytest.mark.parametrize(("name", "ops"), CONFLICTS, ids=[name for name, _ in CONFLICTS])
 def test_no_key_is_written_twice(name: str, ops: Sequence[Op]) -> None:
     with pytest.raises(ValueError, match="duplicate key given in txn request"):
-        transaction(NOBODY, [], ops, [])
+        transaction_command(NOBODY, [], ops, [])
 
 
 def test_branches_that_exclude_each_other_may_write_the_same() -> None:
-    transaction(NOBODY, [], [Nested([], [Put(b"a", b"")], [Put(b"a", b"")])], [Put(b"a", b"")])
-    transaction(NOBODY, [], [DeleteRange(b"a"), DeleteRange(b"a")], [])
+    transaction_command(
+        NOBODY, [], [NestedTxn([], [Put(b"a", b"")], [Put(b"a", b"")])], [Put(b"a", b"")]
+    )
+    transaction_command(NOBODY, [], [DeleteRange(b"a"), DeleteRange(b"a")], [])
 
 
 @pytest.mark.parametrize(
     ("compare", "why"),
     [
-        (Compare(b"", Target.MOD, "=", 0, b"b"), "key is not provided"),
-        (Compare(b"a", Target.MOD, "~", 0), "unknown comparison"),
-        (Compare(b"a", Target.MOD, "=", b"x"), "does not fit"),
+        (Compare(b"", CompareTarget.MOD, "=", 0, b"b"), "key is not provided"),
+        (Compare(b"a", CompareTarget.MOD, "~", 0), "unknown comparison"),
+        (Compare(b"a", CompareTarget.MOD, "=", b"x"), "does not fit"),
     ],
 )
 def test_comparisons_that_cannot_be_made(compare: Compare, why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        transaction(NOBODY, [compare], [], [])
+        transaction_command(NOBODY, [compare], [], [])
     with pytest.raises(ValueError, match=why):
-        transaction(NOBODY, [], [Nested([compare], [])], [])
+        transaction_command(NOBODY, [], [NestedTxn([compare], [])], [])
 
 
 def test_logs_and_snapshots_from_before_are_read() -> None:
@@ -227,13 +233,13 @@ def test_logs_and_snapshots_from_before_are_read() -> None:
     assert isinstance(state.apply(old), Transacted)
     assert value(state, b"a") == b"1"
     header = msgspec.msgpack.encode([FORMAT, 1, 2, 0, 1, [], []])
-    assert msgspec.msgpack.decode(header, type=Header).alarms == []
+    assert msgspec.msgpack.decode(header, type=MvccSnapshotHeader).alarms == []
 
 
 def test_what_an_old_version_can_read_is_still_written_so_that_it_can() -> None:
     """A cluster is updated member by member: only what is new has another form."""
-    plain = transaction(NOBODY, [IS_1], [Put(b"a", b"1"), Range(b"a")], [DeleteRange(b"a")])
+    plain = transaction_command(NOBODY, [IS_1], [Put(b"a", b"1"), Range(b"a")], [DeleteRange(b"a")])
     assert isinstance(plain, Txn)
     assert msgspec.msgpack.decode(encode_command(plain))[0] == "txn"
-    ranged = transaction(NOBODY, [Compare(b"a", Target.MOD, "=", 0, b"b")], [], [])
+    ranged = transaction_command(NOBODY, [Compare(b"a", CompareTarget.MOD, "=", 0, b"b")], [], [])
     assert isinstance(ranged, Transact)

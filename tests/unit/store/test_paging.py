@@ -8,7 +8,7 @@ from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import TooLargeError, UnavailableError
 from wherry.store.kv import CompactedError, DeleteRange, Put, Range
 from wherry.store.memory import MemoryStore
-from wherry.store.paging import PAGE_BYTES, pages, read_whole
+from wherry.store.paging import PAGE_BYTES, iter_pages, read_all_pages
 
 ALL = (b"a", b"\0")
 KEYS = st.sampled_from([bytes([letter]) for letter in b"abcdefghijkl"])
@@ -50,7 +50,7 @@ def test_short_answers_are_joined_at_the_revision_of_the_first(limit, keys, more
             await store.txn([], [DeleteRange(b"k00008"), Put(b"z", b"")])
             return page
 
-        found = await read_whole(read, Range(*ALL, limit=limit))
+        found = await read_all_pages(read, Range(*ALL, limit=limit))
         assert (found.revision, len(found.kvs), found.count, found.more) == (before, keys, 9, more)
 
     run(main())
@@ -67,10 +67,10 @@ def test_a_compaction_between_answers_repeats_the_read_unless_it_names_a_revisio
                 await store.compact((await store.txn([], [Put(b"z", b"")])).revision)
             return page
 
-        assert len((await read_whole(read, Range(*ALL))).kvs) == 5
+        assert len((await read_all_pages(read, Range(*ALL))).kvs) == 5
         compactions.append(None)
         with pytest.raises(CompactedError):
-            await read_whole(read, Range(*ALL, revision=store.state.revision))
+            await read_all_pages(read, Range(*ALL, revision=store.state.revision))
 
     run(main())
 
@@ -87,7 +87,7 @@ def test_pages_shrink_when_large_values_follow_small_ones(refusal):
                 raise refusal("received message larger than max")
             return page
 
-        keys = [kv.key async for page in pages(like_etcd, *ALL) for kv in page.kvs]
+        keys = [kv.key async for page in iter_pages(like_etcd, *ALL) for kv in page.kvs]
         assert keys == [b"k%05d" % number for number in range(90)]
         assert refused
 

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from support.virtual_loop import run
 from wherry.store.kv import Put, WatchBatch
-from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction
+from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 from wherry.store.rpc import messages
-from wherry.store.rpc.server import MAX_UNSENT_BYTES, Push
+from wherry.store.rpc.server import MAX_UNSENT_BYTES, WatchSender
 
 
 @dataclass
@@ -30,10 +30,10 @@ class Peer:
         self.sent.append(batch)
         return bytes(sum(len(event.kv.value) for event in batch.events))
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         return 0
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         await self.room.wait()
         self.buffered_bytes = 0
 
@@ -61,11 +61,15 @@ class World:
         self.ended: list[messages.Failed] = []
         request = messages.Watch(7, b"/a/", b"/a0", 1, progress_s)
         watcher = self.hub.watch(request.key, request.end, request.revision)
-        self.push = Push(request, watcher, self.peer, self.peer.encode, self.ended.append, tasks)
+        self.push = WatchSender(
+            request, watcher, self.peer, self.peer.encode, self.ended.append, tasks
+        )
 
     def put(self, key: bytes, size: int = 1) -> None:
-        self.state.apply(encode_command(transaction(NOBODY, [], [Put(key, bytes(size))], [])))
-        self.hub.advance()
+        self.state.apply(
+            encode_command(transaction_command(NOBODY, [], [Put(key, bytes(size))], []))
+        )
+        self.hub.notify_watchers()
 
 
 @asynccontextmanager

@@ -13,8 +13,8 @@ from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.store.raft import core, syncobj
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import Lost, RaftConfig
-from wherry.store.raft.snapshot import snapshots, verify
+from wherry.store.raft.machine import NoResult, RaftConfig
+from wherry.store.raft.snapshot import list_snapshots, verify_snapshot
 
 
 def test_a_single_member_leads_at_once_and_commits_without_waiting_for_ticks() -> None:
@@ -36,13 +36,13 @@ def test_a_deposed_leader_refuses_reads_and_writes_within_its_lease() -> None:
         old = await world.leader()
         await propose(old, 1)
         world.network.partition({old.name}, {m.name for m in others(world, old)})
-        read: list[int | Lost] = []
+        read: list[int | NoResult] = []
         node(old).read_index(read.append)
-        write: list[int | Lost] = []
+        write: list[int | NoResult] = []
         node(old).propose(b"00000002", write.append)
         await eventually(lambda: bool(read and write), within_s=1.5)
-        assert read == [Lost.NOT_LEADER]
-        assert write == [Lost.UNKNOWN], "it may yet be applied, or not"
+        assert read == [NoResult.NOT_LEADER]
+        assert write == [NoResult.UNKNOWN], "it may yet be applied, or not"
         new = await world.leader()
         assert new is not old
         await propose(new, 3)
@@ -103,9 +103,9 @@ def test_a_heartbeat_commits_nothing_that_was_not_compared() -> None:
         await asyncio.sleep(0.05)
         new = await until_other_leads(world, old)
         await propose(new, *range(2, 40))
-        commit = node(old).commit
+        commit = node(old).commit_index
         node(old).receive(new.name, msg.Heartbeat(node(new).term, 0))
-        assert node(old).commit == commit
+        assert node(old).commit_index == commit
         world.network.heal()
         await eventually(lambda: old.machine.log == list(range(1, 40)))
         await world.stop()
@@ -115,7 +115,7 @@ def test_a_heartbeat_commits_nothing_that_was_not_compared() -> None:
 
 async def until_other_leads(world: Cluster, old: Member) -> Member:
     def found() -> list[Member]:
-        return [m for m in world.leaders() if m is not old and node(m).ready]
+        return [m for m in world.leaders() if m is not old and node(m).is_ready]
 
     await eventually(lambda: bool(found()))
     return found()[0]
@@ -151,11 +151,11 @@ def test_an_acknowledgement_of_an_older_term_counts_for_nothing() -> None:
         leader = await world.leader()
         await propose(leader, 1)
         world.network.partition({leader.name}, {m.name for m in others(world, leader)})
-        got: list[int | Lost] = []
+        got: list[int | NoResult] = []
         node(leader).propose(b"00000002", got.append)
         await asyncio.sleep(0.05)
         raft: Any = node(leader)._core
-        term, last = node(leader).term, raft.last
+        term, last = node(leader).term, raft.last_index
         before = raft.commit
         for member in others(world, leader):
             stale = msg.Ack(term - 1, 99, last + 1, success=True, reset=False)
@@ -222,7 +222,7 @@ def test_a_damaged_newest_snapshot_costs_nothing() -> None:
         for value in range(1, 60):
             await propose(leader, value)
         await world.kill("a")
-        newest = [name for name in leader.disk.names() if name.endswith(".snap")][-1]
+        newest = [name for name in leader.disk.file_names() if name.endswith(".snap")][-1]
         leader.disk.corrupt(newest, 40)
         world.start("a")
         await eventually(lambda: leader.machine.log == list(range(1, 60)))
@@ -234,12 +234,12 @@ def test_a_damaged_newest_snapshot_costs_nothing() -> None:
 def test_nobody_is_sent_a_damaged_snapshot_for_ever() -> None:
     async def main() -> None:
         world, leader, late = await one_is_late()
-        damaged = snapshots(leader.disk)[-1]
+        damaged = list_snapshots(leader.disk)[-1]
         leader.disk.corrupt(damaged.name, 40)
         world.start(late.name)
         await eventually(lambda: late.machine.log == list(range(1, 201)), within_s=10)
-        for kept in snapshots(leader.disk):
-            verify(leader.disk, kept.name)
+        for kept in list_snapshots(leader.disk):
+            verify_snapshot(leader.disk, kept.name)
         await world.stop()
 
     run(main())
@@ -248,7 +248,7 @@ def test_nobody_is_sent_a_damaged_snapshot_for_ever() -> None:
 def test_a_snapshot_damaged_on_its_way_is_sent_again() -> None:
     async def main() -> None:
         world, leader, late = await one_is_late()
-        newest = snapshots(leader.disk)[-1]
+        newest = list_snapshots(leader.disk)[-1]
         whole = leader.disk.read(newest.name)
         world.start(late.name)
         await eventually(lambda: late.node is not None and late.node.leader == leader.name)
@@ -270,7 +270,7 @@ def test_leadership_is_handed_over_without_a_timeout() -> None:
         await propose(leader, 1)
         await asyncio.sleep(0.2)
         began = asyncio.get_running_loop().time()
-        assert node(leader).hand_over()
+        assert node(leader).transfer_leadership()
         new = await until_other_leads(world, leader)
         assert asyncio.get_running_loop().time() - began < 0.2
         assert new is not leader
@@ -283,7 +283,7 @@ def test_a_new_leader_is_there_within_two_seconds() -> None:
     async def main() -> None:
         world = cluster()
         await world.leader()
-        await eventually(lambda: not any(node(m).fresh for m in world.alive()))
+        await eventually(lambda: not any(node(m).has_fresh_disk for m in world.alive()))
         for _ in range(10):
             leader = await world.leader()
             world.network.partition({leader.name}, {m.name for m in others(world, leader)})
@@ -306,7 +306,7 @@ def test_commands_that_pysyncobj_would_unpickle_stop_the_process(kind: bytes) ->
         leader = await world.leader()
         wal: Any = node(leader)._wal
         wal.append(kind + b"cos\nsystem\n", wal.entries[-1][1] + 1, node(leader).term)
-        node(leader).wake()
+        node(leader).schedule_tick()
         await eventually(lambda: bool(world.failures))
         assert "has a command of type" in str(world.failures[0].exceptions[0])  # type: ignore[attr-defined]
 
@@ -339,6 +339,6 @@ def test_a_configuration_that_cannot_work(config: RaftConfig, why: str) -> None:
 
 
 def test_pysyncobj_is_the_one_that_was_audited() -> None:
-    check: Callable[[], None] = syncobj._check_audited
+    check: Callable[[], None] = syncobj._check_audited_version
     check()
     assert SyncObj._SyncObj__applyLogEntries is not core.RaftCore._SyncObj__applyLogEntries

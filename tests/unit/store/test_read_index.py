@@ -23,32 +23,32 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 
 
 async def three(names: str = "abc") -> tuple[Cluster, Member, Member]:
     """A leader and one of its followers, with everything settled; one entry is committed."""
     world = cluster(names)
     leader = await settled(world)
-    assert not isinstance((await propose(leader, 1))[0], Lost)
+    assert not isinstance((await propose(leader, 1))[0], NoResult)
     await eventually(lambda: all(member.machine.log == [1] for member in world.alive()))
     return world, leader, others(world, leader)[0]
 
 
-def read(leader: Member, vouch: FollowerTerm | None) -> list[int | Lost]:
-    got: list[int | Lost] = []
+def read(leader: Member, vouch: FollowerTerm | None) -> list[int | NoResult]:
+    got: list[int | NoResult] = []
     node(leader).read_index(got.append, vouch)
     return got
 
 
 def vouch_of(member: Member) -> FollowerTerm:
-    return FollowerTerm(member.name, node(member).following_term)
+    return FollowerTerm(member.name, node(member).forwarded_read_term)
 
 
 def test_two_of_three_need_no_round() -> None:
     async def main() -> None:
         world, leader, follower = await three()
-        assert read(leader, vouch_of(follower)) == [node(leader).commit]
+        assert read(leader, vouch_of(follower)) == [node(leader).commit_index]
         assert read(leader, None) == [], "alone it must ask"
         await world.stop()
 
@@ -73,7 +73,7 @@ def test_what_does_not_vouch_for_this_term_needs_a_round(
         world, leader, follower = await three()
         got = read(leader, vouch(leader, follower))
         assert got == []
-        await eventually(lambda: got == [node(leader).commit])
+        await eventually(lambda: got == [node(leader).commit_index])
         await world.stop()
 
     run(main())
@@ -83,7 +83,7 @@ def test_a_learner_vouches_for_nothing() -> None:
     async def main() -> None:
         world, leader, _ = await three()
         learner = await learn(world, "d")
-        await eventually(lambda: learner.machine.log == [1] and not node(learner).fresh)
+        await eventually(lambda: learner.machine.log == [1] and not node(learner).has_fresh_disk)
         assert read(leader, vouch_of(learner)) == []
         await world.stop()
 
@@ -94,7 +94,7 @@ def test_before_the_first_entry_of_the_term_is_committed_a_vouch_is_not_enough()
     async def main() -> None:
         world, leader, follower = await three()
         vouch = vouch_of(follower)
-        core(leader)._SyncObj__noopIDx = node(leader).commit + 1
+        core(leader)._SyncObj__noopIDx = node(leader).commit_index + 1
         assert read(leader, vouch) == []
         await world.stop()
 
@@ -111,7 +111,9 @@ def test_a_new_disk_does_not_vouch_nor_confirm() -> None:
         core(follower)._wal.fresh = True
         assert vouch_of(follower).term == 0
         got = read(leader, None)
-        ack = msg.Ack(node(leader).term, 1 << 40, node(leader).commit + 1, True, False, fresh=True)
+        ack = msg.Ack(
+            node(leader).term, 1 << 40, node(leader).commit_index + 1, True, False, fresh=True
+        )
         node(leader).receive(follower.name, ack)
         await asyncio.sleep(0.01)
         assert got == []
@@ -144,7 +146,7 @@ def test_a_single_member_reads_by_itself() -> None:
         world = cluster("a")
         leader = await world.leader()
         got = read(leader, None)
-        await eventually(lambda: got == [node(leader).commit])
+        await eventually(lambda: got == [node(leader).commit_index])
         await world.stop()
 
     run(main())

@@ -14,9 +14,9 @@ from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.reload import EVERY_S
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.rpc.peer_trust import PeerTrust
-from wherry.store.rpc.renewal import RenewedPair, keep_renewed
+from wherry.store.rpc.renewal import CertificateReloader, reload_certificates_forever
 
 NOW_S = SystemClock().now()
 CA = create_ca("ca", now_s=NOW_S)
@@ -75,11 +75,11 @@ def name_in(certificate: object) -> str:
 
 def test_both_sides_show_the_renewed_certificate(files: TlsFiles) -> None:
     server = server_context(files)
-    clients = Sockets(server, client_context(files))
-    members = Sockets(server, client_context(files, check_hostname=False))
+    clients = SocketNetwork(server, client_context(files))
+    members = SocketNetwork(server, client_context(files, check_hostname=False))
 
     async def main() -> None:
-        renewing = asyncio.ensure_future(keep_renewed(files, clients, members))
+        renewing = asyncio.ensure_future(reload_certificates_forever(files, clients, members))
         await asyncio.sleep(EVERY_S)
         assert shown(server, server_client(clients)) == ("old", "old")
         write(files, pair("new"))
@@ -97,20 +97,20 @@ def test_another_authority_is_trusted_beside_the_old_one(files: TlsFiles) -> Non
     """As it is changed in a cluster: both, then new certificates, one member after the other."""
     other = create_ca("another", now_s=NOW_S)
     context, client = server_context(files), client_context(files)
-    network = Sockets(context, client)
-    grpc = RenewedPair(files)
+    network = SocketNetwork(context, client)
+    grpc = CertificateReloader(files)
 
     async def main() -> None:
-        renewing = asyncio.ensure_future(keep_renewed(files, network))
+        renewing = asyncio.ensure_future(reload_certificates_forever(files, network))
         await asyncio.sleep(EVERY_S)
         renew(files.ca, CA.certificate + other.certificate)
         await asyncio.sleep(EVERY_S + 0.1)
-        assert grpc.renewed() is not None
+        assert grpc.config_if_changed() is not None
         write(files, pair("new", other))
         renewed = server_context(files), client_context(files)
         assert shown(context, renewed[1]) == ("old", "new")
         assert shown(renewed[0], client) == ("new", "old")
-        assert grpc.renewed() is not None
+        assert grpc.config_if_changed() is not None
         renewing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await renewing
@@ -133,11 +133,11 @@ def test_an_authority_that_is_taken_out_is_not_trusted_any_more(files: TlsFiles)
     renew(files.ca, CA.certificate + other.certificate)
     server, old_client = server_context(files), client_context(files)
     trust = PeerTrust(files.ca, SystemClock())
-    network = Sockets(server, old_client, trust)
+    network = SocketNetwork(server, old_client, trust)
     old, new, outsider = Ends(), Ends(), client_context(files)
 
     async def main() -> None:
-        renewing = asyncio.ensure_future(keep_renewed(files, network))
+        renewing = asyncio.ensure_future(reload_certificates_forever(files, network))
         await asyncio.sleep(EVERY_S)
         assert trust.admit(old, handshake(server, old_client))
         write(files, pair("new", other))
@@ -154,7 +154,7 @@ def test_an_authority_that_is_taken_out_is_not_trusted_any_more(files: TlsFiles)
     run(main())
 
 
-def server_client(network: Sockets) -> ssl.SSLContext:
+def server_client(network: SocketNetwork) -> ssl.SSLContext:
     assert network.client_tls is not None
     return network.client_tls
 
@@ -162,14 +162,14 @@ def server_client(network: Sockets) -> ssl.SSLContext:
 def test_grpc_is_told_once_and_only_of_what_fits(
     files: TlsFiles, caplog: pytest.LogCaptureFixture
 ) -> None:
-    renewed = RenewedPair(files)
-    assert renewed.renewed() is None
+    renewed = CertificateReloader(files)
+    assert renewed.config_if_changed() is None
     new = pair("new")
     renew(files.key, new.key)  # between two renames
-    assert renewed.renewed() is None
+    assert renewed.config_if_changed() is None
     assert "keeping the old certificate" in caplog.text
     renew(files.cert, new.certificate)
-    assert renewed.renewed() is not None
-    assert renewed.renewed() is None
+    assert renewed.config_if_changed() is not None
+    assert renewed.config_if_changed() is None
     files.cert.unlink()
-    assert renewed.renewed() is None
+    assert renewed.config_if_changed() is None

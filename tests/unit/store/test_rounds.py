@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from support.waiting import eventually
-from wherry.store.raft.node import Rounds
+from wherry.store.raft.node import TickScheduler
 
 pytestmark = pytest.mark.usefixtures("real_loop")
 
@@ -15,16 +15,16 @@ def test_rounds_come_when_they_are_due_and_may_be_arranged_at_any_time() -> None
         loop = asyncio.get_running_loop()
         had: list[float] = []
         due = loop.time()
-        rounds = Rounds(0.0001, lambda: due, lambda: had.append(loop.time()))
-        rounds.arrange()
-        rounds.arrange()  # the first timer is due at once, for uvloop in 0 ms
+        rounds = TickScheduler(0.0001, lambda: due, lambda: had.append(loop.time()))
+        rounds.schedule_next()
+        rounds.schedule_next()  # the first timer is due at once, for uvloop in 0 ms
         await eventually(lambda: len(had) == 1)
         due = loop.time() + 3600
-        rounds.arrange()
+        rounds.schedule_next()
         due = loop.time() + 0.01
-        rounds.arrange()
+        rounds.schedule_next()
         await eventually(lambda: len(had) == 2)
         assert had[1] >= due
-        rounds.end()
+        rounds.cancel_timer()
 
     asyncio.run(main())

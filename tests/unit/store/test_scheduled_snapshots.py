@@ -13,7 +13,7 @@ from support.virtual_loop import EPOCH_S, run
 from support.waiting import eventually
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.store.backup.saver import ScheduledSnapshots
-from wherry.store.backup.schedule import Saved, Schedule, format_name, parse_name
+from wherry.store.backup.schedule import SavedSnapshot, SnapshotSchedule, format_name, parse_name
 from wherry.store.kv import Put
 from wherry.store.tools import archive
 
@@ -27,13 +27,13 @@ def snapshots(world: StoreWorld, name: str, directory: Path, **schedule: int) ->
         world.client(name, timeout_s=5),
         directory.parent,
         directory,
-        Schedule(**schedule),
+        SnapshotSchedule(**schedule),
         clock=world.clocks[name],
         rng=Random(name),
     )
 
 
-def saved(directory: Path) -> list[Saved]:
+def saved(directory: Path) -> list[SavedSnapshot]:
     found = [parse_name(path.name) for path in sorted(directory.iterdir())]
     assert None not in found, list(directory.iterdir())
     return [one for one in found if one]
@@ -95,7 +95,7 @@ def test_a_failure_is_reported_tried_again_and_deletes_nothing(
         await eventually(lambda: all(one.ready for one in world.replicas.values()))
         directory = tmp_path / "snapshots"
         directory.mkdir()
-        old = [Saved("m1", int(EPOCH_S) - days * 24 * HOUR, 1) for days in range(1, 9)]
+        old = [SavedSnapshot("m1", int(EPOCH_S) - days * 24 * HOUR, 1) for days in range(1, 9)]
         for one in old:
             (directory / format_name(one)).write_text("old")
         (directory / ".m1-19700101T000000Z-1.snap.7.part").write_text("killed")

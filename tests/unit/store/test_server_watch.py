@@ -7,15 +7,15 @@ from support.store.sim import SimDisk
 from support.virtual_loop import VirtualClock, run
 from support.waiting import eventually
 from wherry.store.kv import Put
-from wherry.store.members.membership import Configuration
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
-from wherry.store.raft.link import Receiver
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
+from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import Identity
-from wherry.store.rpc.server import Client, StoreServer
+from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.server import ClientConnection, StoreServer
 
 HIGH_WATER_BYTES = 1 << 20
 
@@ -23,19 +23,19 @@ HIGH_WATER_BYTES = 1 << 20
 class Alone:
     """A link without members."""
 
-    def follow(self, configuration: Configuration) -> None: ...
+    def set_peers(self, configuration: MemberConfiguration) -> None: ...
 
     def send(self, member: str, message: Message) -> bool:
         return False
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         await asyncio.get_running_loop().create_future()
 
 
 class Wire:
     """A connection whose client reads only when it is told to."""
 
-    identity: Identity | None = None
+    identity: PeerIdentity | None = None
 
     def __init__(self, *, reads: bool) -> None:
         self.reads = asyncio.Event()
@@ -50,10 +50,10 @@ class Wire:
         self.buffered_bytes += len(frame)
         self.most_bytes = max(self.most_bytes, self.buffered_bytes)
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         return 0
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         if self.buffered_bytes > HIGH_WATER_BYTES:
             await self.reads.wait()
         if self.reads.is_set():
@@ -74,12 +74,12 @@ class Nowhere:
 
 
 def put(server: StoreServer, number: int) -> None:
-    command = transaction(NOBODY, [], [Put(b"/a/%d" % (number % 7), bytes(2000))], [])
+    command = transaction_command(NOBODY, [], [Put(b"/a/%d" % (number % 7), bytes(2000))], [])
     server.replica.propose(encode_command(command), lambda _: None)
 
 
 def watch(server: StoreServer, wire: Wire) -> None:
-    client = Client(server, wire)
+    client = ClientConnection(server, wire)
     server._connections[client] = None
     client.frames([messages.encode(messages.Watch(1, b"/a/", b"/a0", 1, 60.0))])
 

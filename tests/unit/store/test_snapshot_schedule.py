@@ -5,12 +5,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.store.backup.schedule import (
-    Saved,
+    SavedSnapshot,
     format_name,
     is_due,
-    offset_s,
     parse_name,
-    superfluous,
+    snapshots_to_delete,
+    stagger_offset_s,
 )
 
 HOUR = 3600
@@ -18,8 +18,8 @@ NOON = 1_798_027_200 // (24 * HOUR) * 24 * HOUR + 12 * HOUR
 MASTERS = ("m1", "m2", "m3")
 
 
-def at(*times: int) -> list[Saved]:
-    return [Saved("m1", time, 7) for time in times]
+def at(*times: int) -> list[SavedSnapshot]:
+    return [SavedSnapshot("m1", time, 7) for time in times]
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def at(*times: int) -> list[Saved]:
         (at(NOON + 9999 * HOUR), 0, NOON, True),  # the clock was wrong
     ],
 )
-def test_due(saved: list[Saved], offset: int, now: float, due: bool) -> None:
+def test_due(saved: list[SavedSnapshot], offset: int, now: float, due: bool) -> None:
     assert is_due(saved, 12 * HOUR, offset, now) is due
 
 
@@ -43,23 +43,23 @@ def test_due(saved: list[Saved], offset: int, now: float, due: bool) -> None:
     ("interval_s", "offsets"), [(12 * HOUR, [0, 600, 1200]), (60, [0, 20, 40]), (1, [0, 0, 0])]
 )
 def test_members_take_turns(interval_s: int, offsets: list[int]) -> None:
-    assert [offset_s(name, MASTERS, interval_s) for name in MASTERS] == offsets
-    assert offset_s("m9", MASTERS, interval_s) <= interval_s, "it is not known yet"
+    assert [stagger_offset_s(name, MASTERS, interval_s) for name in MASTERS] == offsets
+    assert stagger_offset_s("m9", MASTERS, interval_s) <= interval_s, "it is not known yet"
 
 
 def test_the_oldest_go_and_before_them_those_from_the_future() -> None:
     found = at(*range(NOON - 6, NOON + 1), NOON + HOUR)
-    assert superfluous(found, 5, *at(NOON)) == at(NOON - 5, NOON - 6, NOON + HOUR)
-    assert superfluous(found[:5], 5, *at(NOON)) == []
+    assert snapshots_to_delete(found, 5, *at(NOON)) == at(NOON - 5, NOON - 6, NOON + HOUR)
+    assert snapshots_to_delete(found[:5], 5, *at(NOON)) == []
 
 
 @pytest.mark.parametrize("begins_s", [NOON + HOUR, 0], ids=["right clock", "clock of 1970"])
 def test_snapshots_of_a_store_that_began_empty_replace_none_of_the_lost_one(begins_s: int) -> None:
-    good = [Saved("m1", NOON - number, 900 - number) for number in range(5)]
+    good = [SavedSnapshot("m1", NOON - number, 900 - number) for number in range(5)]
     found = list(good)
     for number in range(20 if begins_s else 9):  # with the right clock, beyond the old revisions
-        found.append(Saved("m1", begins_s + number, 100 * number))
-        gone = superfluous(found, 5, found[-1])
+        found.append(SavedSnapshot("m1", begins_s + number, 100 * number))
+        gone = snapshots_to_delete(found, 5, found[-1])
         found = [one for one in found if one not in gone]
     assert set(good) <= set(found)
     assert len(found) <= 11
@@ -68,11 +68,11 @@ def test_snapshots_of_a_store_that_began_empty_replace_none_of_the_lost_one(begi
 @given(st.from_regex(r"[a-z0-9]([-a-z0-9]{0,20}[a-z0-9])?", fullmatch=True),
        st.integers(0, 4_000_000_000), st.integers(0, 2**63))  # fmt: skip
 def test_names_are_read_back(member: str, time: int, revision: int) -> None:
-    one = Saved(member, time, revision)
+    one = SavedSnapshot(member, time, revision)
     assert parse_name(format_name(one)) == one
 
 
 def test_names_sort_by_time_and_others_are_left_alone() -> None:
-    assert format_name(Saved("m1", 0, 4711)) == "m1-19700101T000000Z-4711.snap"
+    assert format_name(SavedSnapshot("m1", 0, 4711)) == "m1-19700101T000000Z-4711.snap"
     for name in ("backup.snap", "m1-20261399T000000Z-1.snap", ".m1-19700101T000000Z-1.snap.7.part"):
         assert parse_name(name) is None

@@ -4,9 +4,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from wherry.store.mvcc.compaction import Compaction, Compactor
+from wherry.store.mvcc.compaction import CompactionPolicy, Compactor
 
-POLICY = Compaction(interval_s=300, retain=100, burst=1000, burst_bytes=50)
+POLICY = CompactionPolicy(interval_s=300, retain=100, burst=1000, burst_bytes=50)
 
 
 @dataclass
@@ -30,37 +30,37 @@ class State:
     ],
 )
 def test_by_time_and_by_revisions(state: State, now: float, revision: int | None) -> None:
-    assert Compactor(POLICY, 0).due(state, now) == revision
+    assert Compactor(POLICY, 0).due_revision(state, now) == revision
 
 
 def test_once_in_an_interval() -> None:
     compactor = Compactor(POLICY, 0)
-    assert compactor.due(State(200), 300) == 100
-    assert compactor.due(State(300, 100), 599) is None
-    assert compactor.due(State(300, 100), 600) == 200
+    assert compactor.due_revision(State(200), 300) == 100
+    assert compactor.due_revision(State(300, 100), 599) is None
+    assert compactor.due_revision(State(300, 100), 600) == 200
 
 
 def test_a_new_leader_waits_for_a_whole_interval() -> None:
     compactor = Compactor(POLICY, 0)
     compactor.postpone(300)
-    assert compactor.due(State(200), 599) is None
-    assert compactor.due(State(200), 600) == 100
+    assert compactor.due_revision(State(200), 599) is None
+    assert compactor.due_revision(State(200), 600) == 100
 
 
 @pytest.mark.parametrize(("size", "grown"), [(1000, 250), (100, 50)])
 def test_when_it_grew_by_a_quarter_but_not_by_little(size: int, grown: int) -> None:
     compactor = Compactor(POLICY, 0)
-    assert compactor.due(State(200, 150, size), 1) is None
-    assert compactor.due(State(300, 150, size + grown), 2) is None
-    assert compactor.due(State(300, 150, size + grown + 1), 3) == 200
+    assert compactor.due_revision(State(200, 150, size), 1) is None
+    assert compactor.due_revision(State(300, 150, size + grown), 2) is None
+    assert compactor.due_revision(State(300, 150, size + grown + 1), 3) == 200
 
 
 def test_growth_counts_from_when_all_is_freed() -> None:
     compactor = Compactor(POLICY, 0)
-    assert compactor.due(State(200, 150, 1000), 1) is None
-    assert compactor.due(State(300, 150, 1251), 2) == 200
+    assert compactor.due_revision(State(200, 150, 1000), 1) is None
+    assert compactor.due_revision(State(300, 150, 1251), 2) == 200
     unswept = State(350, 200, 1300, swept=False)  # somebody reads a snapshot: it grows on
-    assert compactor.due(unswept, 3) == 250
-    assert compactor.due(State(360, 250, 1060), 4) is None
-    assert compactor.due(State(420, 250, 1320), 5) is None
-    assert compactor.due(State(420, 250, 1326), 6) == 320
+    assert compactor.due_revision(unswept, 3) == 250
+    assert compactor.due_revision(State(360, 250, 1060), 4) is None
+    assert compactor.due_revision(State(420, 250, 1320), 5) is None
+    assert compactor.due_revision(State(420, 250, 1326), 6) == 320

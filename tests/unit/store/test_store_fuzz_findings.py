@@ -37,13 +37,13 @@ def test_a_log_of_which_only_an_empty_segment_is_left_is_refused() -> None:
     log = open_log(disk)
     log.append(NOOP, 1, 1)
     index = 1
-    while len(disk.names()) < 3:  # until the log goes on in a new segment
+    while len(disk.file_names()) < 3:  # until the log goes on in a new segment
         index += 1
         log.append(COMMAND + put(index), index, 1)
         log.sync()
     log.close()
     assert open_log(disk.copy()).entries[-1][1] == index
-    for lost in disk.names()[:-1]:
+    for lost in disk.file_names()[:-1]:
         disk.delete(lost)
     with pytest.raises(CorruptError, match=r"\.wal offset 0: the log holds no entry"):
         open_log(disk)
@@ -59,7 +59,7 @@ def test_a_member_that_loses_its_disk_again_while_it_returns_still_returns() -> 
         (name, *_) = (one.name for one in others(world, leader))
 
         def place() -> MemberInfo:
-            found = node(leader).members.named(name)
+            found = node(leader).members.find_by_name(name)
             assert found is not None
             return found
 
@@ -69,7 +69,9 @@ def test_a_member_that_loses_its_disk_again_while_it_returns_still_returns() -> 
             world.start(name)
             await eventually(lambda: place().learner, within_s=20)
         twice = world.members[name]
-        await eventually(lambda: not place().learner and not node(twice).fresh, within_s=20)
+        await eventually(
+            lambda: not place().learner and not node(twice).has_fresh_disk, within_s=20
+        )
         assert place().id == node(twice).member_id
         await world.stop()
 
@@ -105,10 +107,10 @@ def test_who_began_alone_and_lost_its_disk_does_not_lead_by_its_old_log() -> Non
             ),
         )
         await asyncio.sleep(5)
-        assert core(first).last == entries[two - 1][1]
+        assert core(first).last_index == entries[two - 1][1]
         assert not node(first).is_leader
         world.network.heal()
-        await eventually(lambda: not node(first).fresh)
+        await eventually(lambda: not node(first).has_fresh_disk)
         assert first.machine.log == list(range(1, 40))
         assert await world.leader() is not first
         await world.stop()

@@ -10,49 +10,49 @@ import pytest
 from support.store.world import StoreWorld
 from support.virtual_loop import run
 from support.waiting import eventually
-from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
-from wherry.store.mvcc.compaction import Compaction
+from wherry.store.kv import DeleteRange, NestedTxn, NoSpaceError, Op, Put, Range
+from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.mvcc.entry import (
     NOBODY,
     NOSPACE,
-    Origin,
+    CommandOrigin,
     Outcome,
     Refused,
     Register,
     Registered,
     Transacted,
     encode_command,
-    transaction,
+    transaction_command,
 )
 from wherry.store.quota.space import (
     ESSENTIAL,
     Quota,
-    Shortage,
-    Space,
+    SpaceShortage,
+    SpaceUsage,
+    assess_shortage,
     default_quota,
     member_disk_problem,
-    shortage,
 )
 from wherry.store.quota.upkeep import memory_limit_bytes
-from wherry.store.raft.machine import Lost, RaftConfig
+from wherry.store.raft.machine import NoResult, RaftConfig
 from wherry.store.rpc.client import StoreClient
 
 MB = 1 << 20
 QUOTA = Quota(100 * MB)
 ONE, THREE = ("m1",), ("m1", "m2", "m3")
-NONE = Shortage()
-NEAR = Shortage(near_quota=True)
-OVER = Shortage(near_quota=True, over_quota=True)
-DISK = Shortage(low_disk=True, refuses_for_disk=True)
+NONE = SpaceShortage()
+NEAR = SpaceShortage(near_quota=True)
+OVER = SpaceShortage(near_quota=True, over_quota=True)
+DISK = SpaceShortage(low_disk=True, refuses_for_disk=True)
 LOG_FULL = replace(DISK, log_full=True)
 
 
-def held(size: int, *, swept: bool = True) -> Space:
-    return Space(size, swept, 8 * MB, None, False)
+def held(size: int, *, swept: bool = True) -> SpaceUsage:
+    return SpaceUsage(size, swept, 8 * MB, None, False)
 
 
-def left(free: int, *, spare: bool = False, room: int = MB) -> Space:
-    return Space(2 * MB, True, 8 * MB, free, spare, room)
+def left(free: int, *, spare: bool = False, room: int = MB) -> SpaceUsage:
+    return SpaceUsage(2 * MB, True, 8 * MB, free, spare, room)
 
 
 SHORTAGES = {
@@ -68,34 +68,34 @@ SHORTAGES = {
     "shrunk": (held(99 * MB), OVER, NEAR),
     "room for a segment and a snapshot": (left(11 * MB), DISK, NONE),
     "not for both": (left(11 * MB - 1), NONE, DISK),
-    "others go on without this member": (left(0, spare=True), NONE, Shortage(low_disk=True)),
+    "others go on without this member": (left(0, spare=True), NONE, SpaceShortage(low_disk=True)),
     "the segment ends, and there is room for one": (left(8 * MB, room=0), NONE, DISK),
     "and there is none": (left(MB, room=0), NONE, LOG_FULL),
 }
 
 
 @pytest.mark.parametrize(("space", "before", "want"), SHORTAGES.values(), ids=SHORTAGES)
-def test_shortage(space: Space, before: Shortage, want: Shortage) -> None:
-    assert shortage(QUOTA, space, before) == want
+def test_shortage(space: SpaceUsage, before: SpaceShortage, want: SpaceShortage) -> None:
+    assert assess_shortage(QUOTA, space, before) == want
 
 
 def test_a_negative_quota_is_no_bound() -> None:
-    assert shortage(Quota(-1), held(1 << 40), NONE) == NONE
+    assert assess_shortage(Quota(-1), held(1 << 40), NONE) == NONE
 
 
 @pytest.mark.parametrize(
     ("op", "essential", "refused_in"),
     [
         (Put(b"k", b"v"), False, [OVER, DISK, LOG_FULL]),
-        (Nested([], [], [Put(b"k", b"", ignore_value=True)]), False, [OVER, DISK, LOG_FULL]),
+        (NestedTxn([], [], [Put(b"k", b"", ignore_value=True)]), False, [OVER, DISK, LOG_FULL]),
         (Put(b"k", b"v"), True, [LOG_FULL]),
         (DeleteRange(b"k"), False, []),
     ],
 )
-def test_what_is_refused(op: Op, essential: bool, refused_in: list[Shortage]) -> None:
-    command = transaction(NOBODY, [ESSENTIAL] if essential else [], [op], [])
+def test_what_is_refused(op: Op, essential: bool, refused_in: list[SpaceShortage]) -> None:
+    command = transaction_command(NOBODY, [ESSENTIAL] if essential else [], [op], [])
     states = (NONE, NEAR, OVER, DISK, LOG_FULL)
-    assert [each for each in states if each.refuses(command)] == refused_in
+    assert [each for each in states if each.refuses_command(command)] == refused_in
 
 
 @pytest.mark.parametrize(
@@ -177,13 +177,15 @@ def test_above_the_quota_writes_are_refused_until_the_data_has_shrunk(
 def test_a_repeated_command_that_was_applied_is_not_called_refused() -> None:
     async def main() -> None:
         world, leader = await started(ONE)
-        replica, answers = world.replicas[leader], asyncio.Queue[Outcome | Lost]()
+        replica, answers = world.replicas[leader], asyncio.Queue[Outcome | NoResult]()
         replica.quota = Quota(1000)
         replica.propose(encode_command(Register()), answers.put_nowait)
         session = await answers.get()
         assert isinstance(session, Registered)
         for seq, want in ((1, Transacted), (1, Transacted), (2, Refused)):
-            put = transaction(Origin(session.session, seq, 1), [], [Put(b"/a", bytes(2000))], [])
+            put = transaction_command(
+                CommandOrigin(session.session, seq, 1), [], [Put(b"/a", bytes(2000))], []
+            )
             replica.propose(encode_command(put), answers.put_nowait)
             assert isinstance(await answers.get(), want)
         await world.stop()
@@ -196,7 +198,7 @@ def test_a_member_alone_refuses_writes_and_snapshots_while_its_disk_is_full() ->
         world, leader = await started(ONE)
         replica, client = world.replicas[leader], world.client(leader)
         replica.free_bytes = lambda: 0
-        await eventually(lambda: replica.shortage.refusing)
+        await eventually(lambda: replica.shortage.refuses_writes)
         assert await fill(client, "disk") == 0
         for _ in range(100):
             await client.txn([ESSENTIAL], [Put(b"/lease", b"1")])
@@ -210,7 +212,7 @@ def test_a_member_alone_refuses_writes_and_snapshots_while_its_disk_is_full() ->
 
 
 def snapshots(world: StoreWorld) -> list[str]:
-    return [name for name in world.disks["m1"].names() if name.endswith(".snap")]
+    return [name for name in world.disks["m1"].file_names() if name.endswith(".snap")]
 
 
 def test_the_last_two_of_three_cannot_be_spared() -> None:
@@ -220,7 +222,9 @@ def test_the_last_two_of_three_cannot_be_spared() -> None:
         for replica in world.replicas.values():
             replica.free_bytes = lambda: MB
         await asyncio.sleep(5)
-        assert {world.replicas[name].shortage for name in (down, last)} == {Shortage(low_disk=True)}
+        assert {world.replicas[name].shortage for name in (down, last)} == {
+            SpaceShortage(low_disk=True)
+        }
         assert world.replicas[leader].shortage == replace(DISK, needed=THREE)
         await world.kill(down)
         await eventually(lambda: world.replicas[last].shortage == DISK)
@@ -251,7 +255,7 @@ def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: s
             world.start(other)
         else:
             world.replicas[full].free_bytes = lambda: 1000 * MB
-        await eventually(lambda: not world.replicas[leader].shortage.refusing)
+        await eventually(lambda: not world.replicas[leader].shortage.refuses_writes)
         await client.txn([], [Put(b"/a", b"1")])
         await world.stop()
 
@@ -276,7 +280,7 @@ def test_essential_puts_end_before_the_log_of_a_needed_follower_does() -> None:
 
         with pytest.raises(NoSpaceError):
             await renew()
-        assert len(world.disks[full].names()) == 1
+        assert len(world.disks[full].file_names()) == 1
         await world.stop()
 
     run(main())
@@ -290,7 +294,7 @@ def test_a_leader_ends_the_alarm_that_it_finds(names: tuple[str, ...]) -> None:
         world, leader = await started(names)
         client = world.client(leader)
         await client.txn([], [Put(b"/before", b"1")])
-        await client.alarm(world.replicas[leader].member_id, NOSPACE, active=True)
+        await client.set_alarm(world.replicas[leader].member_id, NOSPACE, active=True)
         await asyncio.sleep(5)
         assert await fill(client, "database space exceeded") == 0
         await world.kill(leader)
@@ -328,7 +332,7 @@ def test_snapshots_that_follow_each_other_leave_time_to_free_old_revisions() -> 
             return replace(super().config(name), snapshot_count=10**6, snapshot_log_bytes=2000)
 
     async def main() -> None:
-        world = World(ONE, Random(1), compaction=Compaction(interval_s=0.5, retain=10))
+        world = World(ONE, Random(1), compaction=CompactionPolicy(interval_s=0.5, retain=10))
         world.start_all()
         client, sizes, taken = world.client("m1"), [], set()
         world.disks["m1"].slow_s = 0.2  # the next snapshot is due before this one is written

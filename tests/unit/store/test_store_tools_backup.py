@@ -12,7 +12,7 @@ from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.kv import Put, Range
-from wherry.store.mvcc.snapshot import ReplacedError
+from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
@@ -47,9 +47,9 @@ def test_it_is_a_snapshot_file_of_one_moment_although_writes_go_on() -> None:
         disk = SimDisk(Random(1))
         file = disk.create("x.snap")
         file.append(data)
-        snapshot.verify(disk, "x.snap")
-        header, chunks = snapshot.read(disk, "x.snap", "sim")
-        assert header.index <= replica.node.applied
+        snapshot.verify_snapshot(disk, "x.snap")
+        header, chunks = snapshot.read_snapshot(disk, "x.snap", "sim")
+        assert header.index <= replica.node.applied_index
         state = MvccState()
         state.restore(chunks)
         assert (state.digest(), state.revision) == (before, revision)
@@ -66,8 +66,8 @@ def test_a_state_that_is_replaced_meanwhile_ends_it() -> None:
         pieces = snapshot_bytes(world.replicas["a"])
         await anext(pieces)
         await anext(pieces)
-        state.adopt(MvccState())
-        with pytest.raises(ReplacedError, match="replaced while it was being read"):
+        state.replace_with(MvccState())
+        with pytest.raises(StateReplacedError, match="replaced while it was being read"):
             await anext(pieces)
         assert state.pins == 0
         await world.stop()
@@ -96,11 +96,11 @@ def test_it_is_fetched_over_the_socket_and_saved_whole_or_not_at_all(tmp_path: P
         world = await filled()
         network = world.streams.host("a")
         file = tmp_path / "backup.snap"
-        await archive.save(file, archive.fetch(SOCKET, network))
+        await archive.save(file, archive.fetch_snapshot(SOCKET, network))
         status = archive.status(file)
         assert (status.total_key, status.revision) == (60, 61)
         kept = file.read_bytes()
-        pieces = archive.fetch(SOCKET, network)
+        pieces = archive.fetch_snapshot(SOCKET, network)
         await anext(pieces)
         await world.kill("a")
         with pytest.raises(UnavailableError):
@@ -108,7 +108,7 @@ def test_it_is_fetched_over_the_socket_and_saved_whole_or_not_at_all(tmp_path: P
         assert file.read_bytes() == kept
         assert [one.name for one in tmp_path.iterdir()] == ["backup.snap"]
         with pytest.raises(UnavailableError, match="unix:///store"):
-            await archive.save(file, archive.fetch(SOCKET, network))
+            await archive.save(file, archive.fetch_snapshot(SOCKET, network))
         await world.stop()
 
     run(main())
@@ -120,7 +120,7 @@ def test_a_file_that_is_too_short_for_a_checksum_is_damaged(tmp_path: Path) -> N
     for size in range(len(snapshot.MAGIC) + 32):
         file.write_bytes(snapshot.MAGIC.ljust(size, b"x")[:size])
         with pytest.raises(CorruptError, match="not a snapshot"):
-            snapshot.verify(*archive.locate(file))
+            snapshot.verify_snapshot(*archive.open_parent_directory(file))
 
 
 def test_an_fsync_error_ends_the_member_before_it_says_anything_more() -> None:

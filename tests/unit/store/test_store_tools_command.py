@@ -10,7 +10,7 @@ from support.ports import claim
 from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
-from wherry.store.tools.files import held
+from wherry.store.tools.files import lock_directory
 
 
 def run(*arguments: str | Path, answer: str = "") -> Result:
@@ -56,7 +56,7 @@ def test_verify_says_what_is_good_and_what_is_not(tmp_path: Path) -> None:
 def test_verify_and_dump_tell_that_a_store_runs(tmp_path: Path) -> None:
     write_member(tmp_path / "d")
     assert "a store is running" not in run("verify", tmp_path / "d").output
-    with held(tmp_path / "d"):
+    with lock_directory(tmp_path / "d"):
         assert "a store is running" in run("verify", tmp_path / "d").output
         assert "a store is running" in run("dump", tmp_path / "d").output
 

@@ -11,15 +11,15 @@ from support.store.files import write_member
 from support.store.sim import SimDisk
 from wherry.api.errors import ConfigError
 from wherry.store.raft import snapshot
-from wherry.store.raft.disk import CorruptError, Directory, DiskError, _File
-from wherry.store.raft.record import identity, records
+from wherry.store.raft.disk import CorruptError, DirectoryDisk, DiskError, _PreallocatedFile
+from wherry.store.raft.record import iter_records, read_wal_meta
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.inspection import inspect
 
 
 def opened(path: Path) -> list[int]:
     """Open the log as the store does; return the indexes that it holds."""
-    disk = Directory(path)
+    disk = DirectoryDisk(path)
     try:
         log = Wal(disk, cluster="c", member="m", fresh=False)
         log.close()
@@ -33,7 +33,7 @@ def test_any_flipped_byte_of_a_log_is_named_or_was_the_newest_record(tmp_path: P
     write_member(tmp_path / "d", count=6)
     (path,) = (tmp_path / "d").glob("*.wal")
     good = path.read_bytes().rstrip(b"\0")
-    found = list(records(good))
+    found = list(iter_records(good))
     newest = found[-1][0]
     ends = found[-1][0] + 25 + len(found[-1][4])
     assert ends == len(good)
@@ -56,7 +56,7 @@ def test_any_flipped_byte_of_an_older_segment_is_named(tmp_path: Path) -> None:
     first, *_, last = sorted((tmp_path / "d").glob("*.wal"))
     assert first != last
     good = first.read_bytes().rstrip(b"\0")
-    end_mark = list(records(good))[-1][0]  # NEXT: torn or not, the next segment is there
+    end_mark = list(iter_records(good))[-1][0]  # NEXT: torn or not, the next segment is there
     for offset in range(end_mark):
         data = bytearray(good)
         data[offset] ^= 0x10
@@ -95,9 +95,9 @@ def test_a_snapshot_without_a_log_is_no_new_disk(tmp_path: Path) -> None:
     for _ in range(2):  # the refusal itself leaves nothing that would be taken for a log
         with pytest.raises(CorruptError, match=said):
             opened(tmp_path / "d")
-        disk = Directory(tmp_path / "d")
+        disk = DirectoryDisk(tmp_path / "d")
         with pytest.raises(CorruptError, match=said):
-            identity(disk)
+            read_wal_meta(disk)
         disk.close()
     assert re.match(said, inspect(tmp_path / "d").damage[0])
     segment.write_bytes(bytes(100))  # reserved, and nothing in it
@@ -109,16 +109,16 @@ def test_any_flipped_byte_of_a_snapshot_is_named(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=6, snapshot_at=5)
     (path,) = (tmp_path / "d").glob("*.snap")
     good = path.read_bytes()
-    disk = Directory(tmp_path / "d")
+    disk = DirectoryDisk(tmp_path / "d")
     for offset in range(len(good)):
         data = bytearray(good)
         data[offset] ^= 0x08
         path.write_bytes(data)
         with pytest.raises(CorruptError, match=path.name):
-            snapshot.verify(disk, path.name)
+            snapshot.verify_snapshot(disk, path.name)
     path.write_bytes(good[: len(good) // 2])
     with pytest.raises(CorruptError, match=path.name):
-        snapshot.verify(disk, path.name)
+        snapshot.verify_snapshot(disk, path.name)
     disk.close()
     assert any(path.name in why for why in inspect(tmp_path / "d").damage)
 
@@ -149,7 +149,7 @@ def test_looking_changes_nothing(tmp_path: Path) -> None:
 
 def test_an_fsync_error_says_which_file_and_what_to_do(tmp_path: Path) -> None:
     reader, writer = os.pipe()  # a pipe cannot be synced
-    file = _File(tmp_path / "0001.wal", writer, 0, 0)
+    file = _PreallocatedFile(tmp_path / "0001.wal", writer, 0, 0)
     with pytest.raises(DiskError, match=r"cannot fdatasync .*/0001.wal: .*; this member stops"):
         file.sync()
     os.close(reader)
@@ -158,7 +158,7 @@ def test_an_fsync_error_says_which_file_and_what_to_do(tmp_path: Path) -> None:
 
 def test_a_full_disk_says_which_file(tmp_path: Path) -> None:
     fd = os.open("/dev/full", os.O_WRONLY)
-    file = _File(tmp_path / "0001.wal", fd, 0, 0)
+    file = _PreallocatedFile(tmp_path / "0001.wal", fd, 0, 0)
     with pytest.raises(DiskError, match=r"0001\.wal: No space left on device"):
         file.append(b"x")
     os.close(fd)

@@ -38,7 +38,7 @@ def test_every_private_name_that_is_used_is_checked_at_start() -> None:
 
 
 def test_what_is_checked_is_there() -> None:
-    syncobj._check_audited()
+    syncobj._check_audited_version()
     methods = [f"{PREFIX}{name}" for name in syncobj._PRIVATE_METHODS]
     assert all(callable(getattr(SyncObj, name)) for name in methods)
 

@@ -10,8 +10,8 @@ from support.store.world import StoreWorld
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.api.errors import UnavailableError
-from wherry.store.kv import CompactedError, Compare, Put, Range, RangeResult, Target
-from wherry.store.mvcc.compaction import Compaction
+from wherry.store.kv import CompactedError, Compare, CompareTarget, Put, Range, RangeResult
+from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.rpc.client import StoreClient
 
 NAMES = ("m1", "m2", "m3")
@@ -33,7 +33,7 @@ async def increment(client: StoreClient, key: bytes) -> int:
         old = int(found.kvs[0].value) if found.kvs else 0
         revision = found.kvs[0].mod_revision if found.kvs else 0
         done = await client.txn(
-            [Compare(key, Target.MOD, "=", revision)], [Put(key, b"%d" % (old + 1))]
+            [Compare(key, CompareTarget.MOD, "=", revision)], [Put(key, b"%d" % (old + 1))]
         )
         if done.succeeded:
             return old + 1
@@ -195,7 +195,7 @@ def test_a_new_leader_gives_leases_their_full_time_again() -> None:
 
 def test_the_leader_compacts_and_a_watcher_that_is_too_late_is_told() -> None:
     async def main() -> None:
-        policy = Compaction(interval_s=10, retain=5, burst=1000)
+        policy = CompactionPolicy(interval_s=10, retain=5, burst=1000)
         world = StoreWorld(("m1",), Random(1), compaction=policy)
         world.start_all()
         client = world.client("m1")
@@ -241,7 +241,7 @@ def test_a_member_of_one_has_nobody_to_hand_over_to() -> None:
         leader = await ready(world)
         loop = asyncio.get_running_loop()
         began = loop.time()
-        await world.replicas[leader].hand_over()
+        await world.replicas[leader].transfer_leadership()
         assert loop.time() == began, "it stops at once"
         await world.stop()
 

@@ -11,8 +11,8 @@ from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.message import SnapshotAck, SnapshotChunk
-from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid
-from wherry.store.raft.transfer import INSTALL_S, RESEND_S, Transfers
+from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid_snapshot
+from wherry.store.raft.transfer import INSTALL_S, RESEND_S, SnapshotTransfers
 
 
 def disk_with(*snapshots: tuple[int, int]) -> SimDisk:
@@ -29,7 +29,7 @@ def add(disk: SimDisk, index: int, size: int) -> None:
     file.sync()
 
 
-def chunk(transfers: Transfers, now: float) -> SnapshotChunk | None:
+def chunk(transfers: SnapshotTransfers, now: float) -> SnapshotChunk | None:
     return transfers.next_chunk("b", 2, 0, now)
 
 
@@ -39,18 +39,18 @@ def ack(sent: SnapshotChunk | None, offset: int) -> SnapshotAck:
 
 
 def test_one_piece_after_the_other_and_again_when_one_gets_lost() -> None:
-    transfers = Transfers(disk_with((10, PIECE_BYTES + 7)))
+    transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
     first = chunk(transfers, now=0)
     assert first is not None
     assert (first.offset, len(first.data), first.size) == (0, PIECE_BYTES, PIECE_BYTES + 7)
     assert chunk(transfers, now=0.1) is None, "it has yet to answer"
     assert chunk(transfers, now=RESEND_S) == first
-    assert transfers.acknowledged("b", ack(first, PIECE_BYTES), now=1.1)
-    assert not transfers.acknowledged("b", ack(first, PIECE_BYTES), now=1.1), "said twice"
+    assert transfers.record_ack("b", ack(first, PIECE_BYTES), now=1.1)
+    assert not transfers.record_ack("b", ack(first, PIECE_BYTES), now=1.1), "said twice"
     second = chunk(transfers, now=1.2)
     assert second is not None
     assert (second.offset, len(second.data)) == (PIECE_BYTES, 7)
-    assert not transfers.acknowledged("b", ack(second, second.size), now=1.3)
+    assert not transfers.record_ack("b", ack(second, second.size), now=1.3)
     assert chunk(transfers, now=1.3 + INSTALL_S - 1) is None, "it installs"
     assert chunk(transfers, now=1.3 + INSTALL_S) == first
 
@@ -58,13 +58,13 @@ def test_one_piece_after_the_other_and_again_when_one_gets_lost() -> None:
 def test_a_snapshot_that_was_overtaken_meanwhile_is_followed_by_the_next_at_once() -> None:
     """The log began behind the snapshot by the time it was installed: seed 22458."""
     disk = disk_with((10, 5))
-    transfers = Transfers(disk)
+    transfers = SnapshotTransfers(disk)
     sent = chunk(transfers, now=0)
-    transfers.acknowledged("b", ack(sent, 5), now=0)
+    transfers.record_ack("b", ack(sent, 5), now=0)
     add(disk, 20, 6)
-    transfers.reached("b", 9)
+    transfers.finish_if_caught_up("b", 9)
     assert chunk(transfers, now=0.1) is None
-    transfers.reached("b", 10)
+    transfers.finish_if_caught_up("b", 10)
     newer = chunk(transfers, now=0.2)
     assert newer is not None
     assert newer.index == 20
@@ -72,11 +72,11 @@ def test_a_snapshot_that_was_overtaken_meanwhile_is_followed_by_the_next_at_once
 
 def test_a_snapshot_that_was_deleted_meanwhile_is_replaced_by_the_newest() -> None:
     disk = disk_with((10, PIECE_BYTES + 1))
-    transfers = Transfers(disk)
+    transfers = SnapshotTransfers(disk)
     sent = chunk(transfers, now=0)
     add(disk, 20, 6)
     disk.delete(SnapshotId(10, 1).name)
-    transfers.acknowledged("b", ack(sent, PIECE_BYTES), now=0.1)
+    transfers.record_ack("b", ack(sent, PIECE_BYTES), now=0.1)
     newer = chunk(transfers, now=0.2)
     assert newer is not None
     assert (newer.index, newer.offset) == (20, 0)
@@ -106,6 +106,6 @@ def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
 
 def test_snapshots_that_are_all_damaged_do_not_count_as_none() -> None:
     disk = disk_with((10, 100), (20, 100))
-    assert newest_valid(disk, []) is None
+    assert newest_valid_snapshot(disk, []) is None
     with pytest.raises(CorruptError, match=SnapshotId(20, 1).name):
-        newest_valid(disk, [SnapshotId(10, 1), SnapshotId(20, 1)])
+        newest_valid_snapshot(disk, [SnapshotId(10, 1), SnapshotId(20, 1)])

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.search import sized
 from support.store.sim import CrashError, SimDisk
 from wherry.api.errors import ConfigError
-from wherry.store.raft.disk import CorruptError, Directory, Disk, written_end
+from wherry.store.raft.disk import CorruptError, DirectoryDisk, Disk, length_without_padding
 from wherry.store.raft.wal import Wal
 
 
@@ -31,13 +31,13 @@ def held(log: Wal) -> list[tuple[int, int]]:
 
 @pytest.fixture(params=["real", "simulated"])
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
-    return Directory(tmp_path / "wal") if request.param == "real" else SimDisk(Random(1))
+    return DirectoryDisk(tmp_path / "wal") if request.param == "real" else SimDisk(Random(1))
 
 
 def test_everything_synced_is_read_back(disk: Disk) -> None:
     log = wal(disk)
     fill(log, 1, 5)
-    log.cut_from(4)
+    log.truncate_from(4)
     fill(log, 4, 6, term=2)
     log.drop_before(2)
     log.save_vote(7, "a")
@@ -80,9 +80,9 @@ def test_segments_roll_and_obsolete_ones_go(disk: Disk) -> None:
     for index in range(1, 60):
         fill(log, index, index)
         log.sync()
-    assert len(disk.names()) > 3
+    assert len(disk.file_names()) > 3
     log.drop_before(50)
-    assert len(disk.names()) <= 3
+    assert len(disk.file_names()) <= 3
     log.close()
     again = wal(disk, segment_bytes=500)
     assert held(again) == [(index, 1) for index in range(50, 60)]
@@ -139,10 +139,10 @@ DAMAGE = (
 
 @pytest.mark.parametrize("damage", DAMAGE, ids=lambda damage: damage.id)
 def test_damage(damage: Damage, tmp_path: Path) -> None:
-    directory = Directory(tmp_path / "wal")
+    directory = DirectoryDisk(tmp_path / "wal")
     log = wal(directory, segment_bytes=0)
     log.sync()
-    name = directory.names()[-1]
+    name = directory.file_names()[-1]
     fill(log, 1, 4)
     log._file.append(b"".join(log._buffer))
     log._buffer = []
@@ -167,9 +167,9 @@ def test_damage(damage: Damage, tmp_path: Path) -> None:
         assert held(wal(directory, segment_bytes=0)) == [(index, 1) for index in range(1, 10)]
 
 
-def many_segments(tmp_path: Path) -> Directory:
+def many_segments(tmp_path: Path) -> DirectoryDisk:
     """A closed log of 19 entries in several small segments."""
-    directory = Directory(tmp_path / "wal")
+    directory = DirectoryDisk(tmp_path / "wal")
     log = wal(directory, segment_bytes=300)
     for index in range(1, 20):
         fill(log, index, index)
@@ -180,7 +180,7 @@ def many_segments(tmp_path: Path) -> Directory:
 
 def test_a_torn_record_in_an_older_segment_is_corruption(tmp_path: Path) -> None:
     directory = many_segments(tmp_path)
-    first = tmp_path / "wal" / directory.names()[0]
+    first = tmp_path / "wal" / directory.file_names()[0]
     data = first.read_bytes().rstrip(b"\0")
     first.write_bytes(data[:-20])  # into the last entry, before the word that there is more
     with pytest.raises(CorruptError, match=first.name):
@@ -189,7 +189,7 @@ def test_a_torn_record_in_an_older_segment_is_corruption(tmp_path: Path) -> None
 
 def test_the_last_segment_may_not_be_missing_either(tmp_path: Path) -> None:
     directory = many_segments(tmp_path)
-    lost = directory.names()[-1]
+    lost = directory.file_names()[-1]
     directory.delete(lost)
     with pytest.raises(CorruptError, match=f"{lost} offset 0: the segment is missing"):
         wal(directory, segment_bytes=300)
@@ -198,7 +198,7 @@ def test_the_last_segment_may_not_be_missing_either(tmp_path: Path) -> None:
 def test_the_word_that_there_is_another_segment_may_be_torn(tmp_path: Path) -> None:
     """It is the only write behind which another file may already stand."""
     directory = many_segments(tmp_path)
-    full = tmp_path / "wal" / directory.names()[-2]
+    full = tmp_path / "wal" / directory.file_names()[-2]
     data = full.read_bytes().rstrip(b"\0")  # ends within that record: the rest of it is zeros
     for cut in range(10):
         full.write_bytes(data[: len(data) - cut])
@@ -215,11 +215,11 @@ def test_another_members_directory_is_refused(disk: Disk, cluster: str, member: 
 
 
 def test_a_directory_serves_one_process(tmp_path: Path) -> None:
-    first = Directory(tmp_path / "wal")
+    first = DirectoryDisk(tmp_path / "wal")
     with pytest.raises(ConfigError, match="in use by another store"):
-        Directory(tmp_path / "wal")
+        DirectoryDisk(tmp_path / "wal")
     first.close()
-    Directory(tmp_path / "wal").close()
+    DirectoryDisk(tmp_path / "wal").close()
 
 
 step = st.one_of(
@@ -253,7 +253,7 @@ def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
                     log.append(b"x" * number * 9, index, term)
                     states.append(held(log))
             elif kind == "cut" and len(log.entries) > number + 1:
-                log.cut_from(last - number)
+                log.truncate_from(last - number)
                 states.append(held(log))
             elif kind == "drop" and len(log.entries) > number + 1:
                 states.append([e for e in held(log) if e[0] >= log.entries[number][1]])
@@ -277,4 +277,4 @@ def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
 @pytest.mark.parametrize("zeros", [0, 1, 65_535, 65_536, 65_537, 200_000])
 def test_the_written_end_lies_behind_the_last_byte_that_is_not_zero(written, zeros) -> None:
     data = (b"\x01" + bytes(written))[: max(written - 1, 0)] + b"\x01"[:written] + bytes(zeros)
-    assert written_end(data) == written
+    assert length_without_padding(data) == written

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from wherry.store.raft.disk import CorruptError, Directory, DiskError
-from wherry.store.raft.record import HEAD_BYTES, records, segment_name
+from wherry.store.raft.disk import CorruptError, DirectoryDisk, DiskError
+from wherry.store.raft.record import HEAD_BYTES, iter_records, segment_name
 from wherry.store.raft.wal import Wal
 
 SEGMENT = 4096
@@ -18,7 +18,7 @@ Harm = Callable[[Path], object]
 def opened(path: Path, add: int = 0) -> int:
     """Open a log, add entries, and return how many it has."""
     with (
-        closing(Directory(path)) as disk,
+        closing(DirectoryDisk(path)) as disk,
         closing(Wal(disk, cluster="c", member="m", segment_bytes=SEGMENT)) as log,
     ):
         for _ in range(add):
@@ -28,7 +28,7 @@ def opened(path: Path, add: int = 0) -> int:
 
 
 def end(file: Path, record: int = -1) -> int:
-    offset, *_, payload = list(records(file.read_bytes()))[record]
+    offset, *_, payload = list(iter_records(file.read_bytes()))[record]
     return offset + HEAD_BYTES + len(payload)
 
 
@@ -94,9 +94,9 @@ def test_what_a_crash_leaves_opens(tmp_path: Path, harm: Harm, served: int | Non
 
 
 def test_a_first_start_that_fails_leaves_a_new_disk(tmp_path: Path) -> None:
-    with closing(Directory(tmp_path)) as disk:
+    with closing(DirectoryDisk(tmp_path)) as disk:
         with pytest.raises(DiskError, match="cannot create"):
             disk.create(segment_name(1), -1)  # cannot be reserved
-        assert disk.names() == []
+        assert disk.file_names() == []
         disk.create(segment_name(1), SEGMENT).close()  # and killed before its first record
     assert opened(tmp_path, 3) == 3

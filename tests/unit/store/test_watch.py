@@ -6,15 +6,17 @@ import pytest
 
 from support.virtual_loop import run
 from wherry.store.kv import CompactedError, Put, WatchBatch
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
-from wherry.store.mvcc.keyspace import Lease
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
+from wherry.store.mvcc.keyspace import GrantedLease
 from wherry.store.mvcc.lessor import Lessor
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import MAX_BATCH_EVENTS, WatchHub
 
 
 def put(state: MvccState, *keys: bytes) -> None:
-    state.apply(encode_command(transaction(NOBODY, [], [Put(key, b"v") for key in keys], [])))
+    state.apply(
+        encode_command(transaction_command(NOBODY, [], [Put(key, b"v") for key in keys], []))
+    )
 
 
 def test_a_watcher_sleeps_through_what_does_not_concern_it() -> None:
@@ -23,18 +25,18 @@ def test_a_watcher_sleeps_through_what_does_not_concern_it() -> None:
         hub = WatchHub(state)
         watcher = hub.watch(b"/a", b"/b", 1)
         async with asyncio.TaskGroup() as tasks:
-            waiting = tasks.create_task(watcher.next(60))
+            waiting = tasks.create_task(watcher.next_batch(60))
             await asyncio.sleep(1)
             put(state, b"/z")
-            hub.advance()
+            hub.notify_watchers()
             await asyncio.sleep(1)
             assert not waiting.done()
             assert watcher.position == 2, "but it knows that it missed nothing"
             put(state, b"/a1", b"/c", b"/a2")
-            hub.advance()
+            hub.notify_watchers()
         batch = waiting.result()
         assert (batch.revision, [e.kv.key for e in batch.events]) == (3, [b"/a1", b"/a2"])
-        assert await watcher.next(1) == WatchBatch(3, [])
+        assert await watcher.next_batch(1) == WatchBatch(3, [])
 
     run(main())
 
@@ -74,20 +76,20 @@ def test_a_watch_may_begin_in_the_future() -> None:
 
 def test_deadlines_of_leases() -> None:
     lessor = Lessor()
-    leases = {1: Lease(10, 1), 2: Lease(20, 2)}
+    leases = {1: GrantedLease(10, 1), 2: GrantedLease(20, 2)}
     lessor.sync(leases, 1, now=100.0)
     assert lessor.next_deadline() == 110.0
     lessor.renew(1, leases[1], now=105.0)
     assert lessor.remaining_s(1, now=107.0) == 8.0
-    assert lessor.expired(114.0) == []
-    assert lessor.expired(115.0) == [(1, 1)]
-    assert lessor.expired(116.0) == [(1, 1)], "until the state no longer has it"
-    leases[1] = Lease(10, 7)  # ended, and granted anew
+    assert lessor.expired_leases(114.0) == []
+    assert lessor.expired_leases(115.0) == [(1, 1)]
+    assert lessor.expired_leases(116.0) == [(1, 1)], "until the state no longer has it"
+    leases[1] = GrantedLease(10, 7)  # ended, and granted anew
     lessor.sync(leases, 2, now=117.0)
-    assert lessor.expired(120.0) == [(2, 2)]
+    assert lessor.expired_leases(120.0) == [(2, 2)]
     del leases[2]
     lessor.sync(leases, 3, now=121.0)
-    assert (lessor.expired(126.0), lessor.next_deadline()) == ([], 127.0)
+    assert (lessor.expired_leases(126.0), lessor.next_deadline()) == ([], 127.0)
     for _ in range(500):
         lessor.renew(1, leases[1], now=122.0)
     assert len(lessor._queue) < 100, "renewals do not pile up"

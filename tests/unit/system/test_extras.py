@@ -7,9 +7,9 @@ import pytest
 from wherry.system.extras import (
     Installation,
     Tool,
-    advice_for_process,
+    detect_installation,
+    install_advice,
     install_command,
-    own_installation,
 )
 
 REQUIRES = ("click", "nicegui<5,>=4.2; extra == 'dashboard'", "apprise; extra == 'alerts'")
@@ -29,7 +29,7 @@ def test_each_tool_has_its_own_command(tool: Tool, end: str) -> None:
 
 
 def test_a_checkout_is_recognised() -> None:
-    assert install_command(own_installation(), "dashboard").endswith("/scripts/env lab")
+    assert install_command(detect_installation(), "dashboard").endswith("/scripts/env lab")
 
 
 def test_uv_is_told_to_keep_the_other_extras() -> None:
@@ -39,4 +39,4 @@ def test_uv_is_told_to_keep_the_other_extras() -> None:
 
 def test_the_copy_of_an_installed_machine_is_not_changed_by_hand() -> None:
     found = Installation("other", Path("/opt/wherry"), "file:///w", REQUIRES)
-    assert advice_for_process(found, "alerts") == "install Wherry again with it"
+    assert install_advice(found, "alerts") == "install Wherry again with it"

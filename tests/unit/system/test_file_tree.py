@@ -10,10 +10,17 @@ from pathlib import Path
 import pytest
 
 from support.file_trees import described, many, varied
-from wherry.system.file_tree import MAX_DEPTH, Entry, Tally, TreeReader, TreeWriter, Type
+from wherry.system.file_tree import (
+    MAX_DEPTH,
+    EntryType,
+    TreeEntry,
+    TreeReader,
+    TreeTotals,
+    TreeWriter,
+)
 
 
-def copy(source: Path, target: Path) -> Tally:
+def copy(source: Path, target: Path) -> TreeTotals:
     target.mkdir()
     reader, writer = TreeReader(source), TreeWriter(target)
     with contextlib.closing(writer):
@@ -64,23 +71,26 @@ def test_the_digest_notices(tmp_path, change: Callable[[Path], object]):
     assert digest(tmp_path / "a") != before
 
 
-UP = Entry(Type.SYMLINK, b"up", b"..")
+UP = TreeEntry(EntryType.SYMLINK, b"up", b"..")
 
 
 @pytest.mark.parametrize(
     "entries",
     [
-        [Entry(Type.FILE, b"../new")],
-        [Entry(Type.DIRECTORY, b".."), Entry(Type.FILE, b"new")],
-        [UP, Entry(Type.FILE, b"up/new")],
-        [UP, Entry(Type.DIRECTORY, b"up"), Entry(Type.FILE, b"new")],
-        [Entry(Type.SYMLINK, b"x", b"../own"), Entry(Type.FILE, b"x", b"changed")],
-        [Entry(Type.LINK, b"x", b"../own")],
-        [UP, Entry(Type.LINK, b"x", b"up/own")],
-        [Entry(Type.END, mode=0o700), Entry(Type.FILE, b"new")],
-        [Entry(Type.MORE, data=b"of nothing")],
-        [Entry(Type.FILE, b"nul\0")],
-        [Entry(Type.DIRECTORY, b"d")] * (MAX_DEPTH + 2),
+        [TreeEntry(EntryType.FILE, b"../new")],
+        [TreeEntry(EntryType.DIRECTORY, b".."), TreeEntry(EntryType.FILE, b"new")],
+        [UP, TreeEntry(EntryType.FILE, b"up/new")],
+        [UP, TreeEntry(EntryType.DIRECTORY, b"up"), TreeEntry(EntryType.FILE, b"new")],
+        [
+            TreeEntry(EntryType.SYMLINK, b"x", b"../own"),
+            TreeEntry(EntryType.FILE, b"x", b"changed"),
+        ],
+        [TreeEntry(EntryType.LINK, b"x", b"../own")],
+        [UP, TreeEntry(EntryType.LINK, b"x", b"up/own")],
+        [TreeEntry(EntryType.END, mode=0o700), TreeEntry(EntryType.FILE, b"new")],
+        [TreeEntry(EntryType.MORE, data=b"of nothing")],
+        [TreeEntry(EntryType.FILE, b"nul\0")],
+        [TreeEntry(EntryType.DIRECTORY, b"d")] * (MAX_DEPTH + 2),
     ],
 )
 def test_no_stream_writes_outside_its_folder(tmp_path, entries):

@@ -9,13 +9,13 @@ import weakref
 import pytest
 
 from support import virtual_loop
-from wherry.system.memory import Turnover, collect_regularly
+from wherry.system.memory import HeapTrimmer, collect_regularly
 
 PROGRAM = """
 import resource
-from wherry.system.memory import keep_freed
+from wherry.system.memory import set_trim_threshold
 if {kept}:
-    keep_freed({kept})
+    set_trim_threshold({kept})
 def fill():
     blocks = [bytes(4 << 20) + b"x" for _ in range(4)]
 for _ in range(3):
@@ -43,35 +43,35 @@ class Circle:
 
 
 def test_what_was_let_go_is_given_back_once_it_is_much_circles_too() -> None:
-    turnover = Turnover(100)
+    turnover = HeapTrimmer(100)
     gc.disable()
     try:
         circle = weakref.ref(Circle())
-        turnover.let_go(99)
-        turnover.sweep()
+        turnover.count_freed(99)
+        turnover.trim_if_due()
         assert circle() is not None
-        turnover.let_go(1)
-        turnover.sweep()
+        turnover.count_freed(1)
+        turnover.trim_if_due()
         assert circle() is None
     finally:
         gc.enable()
 
 
 def test_what_ends_soon_after_much_is_given_back_later_and_nothing_after_that() -> None:
-    turnover = Turnover(100)
+    turnover = HeapTrimmer(100)
     gc.disable()
     try:
-        turnover.let_go(100)
-        turnover.sweep()
+        turnover.count_freed(100)
+        turnover.trim_if_due()
         rest = weakref.ref(Circle())
         sweeps = 0
         while rest() is not None:
-            turnover.sweep()
+            turnover.trim_if_due()
             sweeps += 1
         assert sweeps > 10, "a handshake lasts so many seconds"
         after = weakref.ref(Circle())
         for _ in range(100):
-            turnover.sweep()
+            turnover.trim_if_due()
         assert after() is not None
     finally:
         gc.enable()

@@ -7,7 +7,7 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.testing.envtest.arguments import translate
-from wherry.testing.envtest.programs import variables, write_programs
+from wherry.testing.envtest.programs import envtest_variables, write_programs
 
 KNOWN = ("secure-port", "enable-admission-plugins", "bind-address")
 DEFAULTS = translate([], KNOWN)
@@ -57,9 +57,11 @@ def test_help_names_no_flag_that_envtest_would_then_pass(tmp_path: Path) -> None
 def test_the_users_assets_stay_and_our_earlier_ones_are_replaced(tmp_path: Path) -> None:
     ours, kubectl = tmp_path / "envtest" / "new", tmp_path / "kubectl"
     kubectl.touch(0o755)
-    theirs = variables(ours, {"KUBEBUILDER_ASSETS": "/assets", "PATH": str(tmp_path)})
+    theirs = envtest_variables(ours, {"KUBEBUILDER_ASSETS": "/assets", "PATH": str(tmp_path)})
     assert set(theirs) == {"TEST_ASSET_ETCD", "TEST_ASSET_KUBE_APISERVER"}
-    again = variables(ours, {"KUBEBUILDER_ASSETS": f"{ours.parent}/old", "PATH": str(tmp_path)})
+    again = envtest_variables(
+        ours, {"KUBEBUILDER_ASSETS": f"{ours.parent}/old", "PATH": str(tmp_path)}
+    )
     assert again == theirs | {"KUBEBUILDER_ASSETS": str(ours), "TEST_ASSET_KUBECTL": str(kubectl)}
 
 

@@ -6,16 +6,22 @@ from dataclasses import replace
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.testing.faults.fault import Call, Change, Effect, Fault, parse_fault
-from wherry.testing.faults.links import broken_links
-from wherry.testing.faults.plan import Outcome, plan, replay_line
-from wherry.testing.faults.schedule import Hold, Rule, Schedule
-from wherry.testing.faults.state import change, destroyed, differences, end_state, varying
-from wherry.testing.faults.verdict import complaints
+from wherry.testing.faults.fault import ApiCall, Effect, Fault, WriteEffect, parse_fault
+from wherry.testing.faults.links import find_shared_value_mismatches
+from wherry.testing.faults.plan import RunOutcome, plan_faults, replay_command
+from wherry.testing.faults.schedule import FaultRule, FaultSchedule, WatchHold
+from wherry.testing.faults.state import (
+    classify_change,
+    deleted_object_keys,
+    differences,
+    end_state,
+    nondeterministic_fields,
+)
+from wherry.testing.faults.verdict import find_regressions
 
-CREATE = Call("create", "secrets", "default", "web")
-STATUS = Call("update", "apps.example.com/status", "default", "web", conditional=True)
-LEASE = Call("update", "leases.coordination.k8s.io", "default", "lock", conditional=True)
+CREATE = ApiCall("create", "secrets", "default", "web")
+STATUS = ApiCall("update", "apps.example.com/status", "default", "web", conditional=True)
+LEASE = ApiCall("update", "leases.coordination.k8s.io", "default", "lock", conditional=True)
 UIDS = [f"{digit * 8}-0000-4000-8000-000000000000" for digit in "abc"]
 
 
@@ -32,7 +38,7 @@ UIDS = [f"{digit * 8}-0000-4000-8000-000000000000" for digit in "abc"]
 )
 def test_the_replay_line_gives_the_fault_back(text, fields):
     fault = Fault(Effect.CRASH, *fields)
-    _, test, option = shlex.split(replay_line("a b.py::test[x]", fault))
+    _, test, option = shlex.split(replay_command("a b.py::test[x]", fault))
     assert (test, option) == ("a b.py::test[x]", f"--wherry-fault={text}")
     assert parse_fault(text) == fault
 
@@ -56,7 +62,7 @@ def test_an_impossible_fault_is_refused(text, message):
 
 
 def schedule_with(*rules):
-    schedule = Schedule(lambda user: 7 if user == "operator" else 0)
+    schedule = FaultSchedule(lambda user: 7 if user == "operator" else 0)
     schedule.rules += rules
     return schedule
 
@@ -65,10 +71,10 @@ def hits(rule, calls, user="operator"):
     """Return which of the calls get the fault; the others succeed."""
     schedule, found = schedule_with(rule), []
     for index, call in enumerate(calls):
-        if schedule.take(user, call):
+        if schedule.consume_matching_rule(user, call):
             found.append(index)
         else:
-            schedule.succeed(user, call)
+            schedule.record_success(user, call)
     return found
 
 
@@ -86,8 +92,8 @@ def hits(rule, calls, user="operator"):
     ],
 )
 def test_which_requests_are_hit(text, times, expected):
-    calls = [LEASE, Call("list", "secrets"), CREATE, STATUS, CREATE]
-    assert hits(Rule("", parse_fault(text), times), calls) == expected
+    calls = [LEASE, ApiCall("list", "secrets"), CREATE, STATUS, CREATE]
+    assert hits(FaultRule("", parse_fault(text), times), calls) == expected
 
 
 @pytest.mark.parametrize(
@@ -95,7 +101,7 @@ def test_which_requests_are_hit(text, times, expected):
     [("", "admin", []), ("alice", "alice", [0]), ("alice", "operator", [])],
 )
 def test_only_the_chosen_user_is_hit(chosen, user, expected):
-    assert hits(Rule(chosen, Fault(Effect.TIMEOUT)), [CREATE], user) == expected
+    assert hits(FaultRule(chosen, Fault(Effect.TIMEOUT)), [CREATE], user) == expected
 
 
 @pytest.mark.parametrize(
@@ -103,22 +109,22 @@ def test_only_the_chosen_user_is_hit(chosen, user, expected):
 )
 def test_a_read_is_never_older_than_its_client_allows(asked, served):
     schedule = schedule_with()
-    schedule.hold(Hold("", revision=40))
+    schedule.add_hold(WatchHold("", revision=40))
     assert schedule.stale_revision("operator", "pods", asked) == served
     assert schedule.stale_revision("admin", "pods", asked) == 0
 
 
 def test_a_sweep_records_the_operators_writes_without_events_and_renewals():
-    schedule, taken = schedule_with(), Call("create", LEASE.resource, "default", "lock")
-    schedule.succeed("admin", STATUS)
-    for call in (taken, LEASE, Call("create", "events"), Call("list", "secrets"), CREATE):
-        schedule.succeed("operator", call)
+    schedule, taken = schedule_with(), ApiCall("create", LEASE.resource, "default", "lock")
+    schedule.record_success("admin", STATUS)
+    for call in (taken, LEASE, ApiCall("create", "events"), ApiCall("list", "secrets"), CREATE):
+        schedule.record_success("operator", call)
     assert schedule.record.calls == [taken, CREATE]
 
 
 def test_a_plan_has_only_possible_faults():
-    run = Outcome(calls=(CREATE, STATUS, Call("watch", "apps.example.com")))
-    faults = plan([run, run], list(Effect))
+    run = RunOutcome(calls=(CREATE, STATUS, ApiCall("watch", "apps.example.com")))
+    faults = plan_faults([run, run], list(Effect))
     both = ["crash", "throttle", "timeout", "lost-reply", "expired-watch"]
     assert {fault.effect for fault in faults if fault.verb == "create"} == set(both)
     assert {f.effect for f in faults if f.verb == "update"} == {*both, "conflict", "late-watch"}
@@ -126,10 +132,10 @@ def test_a_plan_has_only_possible_faults():
 
 def test_a_plan_counts_writes_and_avoids_random_names():
     runs = [
-        Outcome(calls=(STATUS, CREATE, Call("create", "secrets", space, name), STATUS))
+        RunOutcome(calls=(STATUS, CREATE, ApiCall("create", "secrets", space, name), STATUS))
         for space, name in [("test-1", "x1"), ("test-2", "x2")]
     ]
-    assert list(map(str, plan(runs, [Effect.CRASH]))) == [
+    assert list(map(str, plan_faults(runs, [Effect.CRASH]))) == [
         "crash at update apps.example.com/status default/web",
         "crash at create secrets default/web",
         "crash at create secrets * #2",
@@ -138,10 +144,10 @@ def test_a_plan_counts_writes_and_avoids_random_names():
 
 
 def test_a_plan_fails_a_read_once_after_each_write_of_the_test():
-    read, tests = Call("list", "secrets"), replace(CREATE, by_test=True)
-    idle = replace(STATUS, change=Change.NONE)
-    run = Outcome(calls=(tests, read, read, idle, tests, read, read))
-    faults = plan([run, run], list(Effect))
+    read, tests = ApiCall("list", "secrets"), replace(CREATE, by_test=True)
+    idle = replace(STATUS, change=WriteEffect.NONE)
+    run = RunOutcome(calls=(tests, read, read, idle, tests, read, read))
+    faults = plan_faults([run, run], list(Effect))
     assert list(map(str, faults)) == [
         "lost-reply at list secrets",
         "downtime at create secrets default/web #2 by the test",
@@ -168,22 +174,22 @@ def test_a_plan_fails_a_read_once_after_each_write_of_the_test():
 )
 def test_random_values_that_agree_in_clean_runs_must_agree(first, second, actual, expected):
     *clean, run = (dict(zip("ab", each, strict=True)) for each in (first, second, actual))
-    assert broken_links(clean, run) == expected
+    assert find_shared_value_mismatches(clean, run) == expected
 
 
 @pytest.mark.parametrize(("effect", "alarms"), [(Effect.CRASH, 1), (Effect.LATE_WATCH, 0)])
 def test_a_job_that_ran_twice_is_excused_only_by_old_data(effect, alarms):
-    deletion = Call("delete", "jobs.batch", "default", "migrate", change=Change.DELETED)
-    once, twice = Outcome(calls=(deletion,)), Outcome(calls=(deletion, deletion))
-    assert len(complaints([once, once], twice, effect)) == alarms
-    assert complaints([once, twice], twice, effect) == []
+    deletion = ApiCall("delete", "jobs.batch", "default", "migrate", change=WriteEffect.DELETED)
+    once, twice = RunOutcome(calls=(deletion,)), RunOutcome(calls=(deletion, deletion))
+    assert len(find_regressions([once, once], twice, effect)) == alarms
+    assert find_regressions([once, twice], twice, effect) == []
 
 
 def test_a_new_date_is_a_change_unless_it_is_ignored():
     (_, old), (_, new) = dated(UIDS[0], 1), dated(UIDS[0], 2)
-    assert change("configmaps", old, new, []) is Change.UPDATED
-    assert change("configmaps", old, new, ["configmaps data.at"]) is Change.NONE
-    assert change("configmaps", old, None, []) is Change.DELETED
+    assert classify_change("configmaps", old, new, []) is WriteEffect.UPDATED
+    assert classify_change("configmaps", old, new, ["configmaps data.at"]) is WriteEffect.NONE
+    assert classify_change("configmaps", old, None, []) is WriteEffect.DELETED
 
 
 def thing(name="web", resource="configmaps", meta=None, **fields):
@@ -277,13 +283,13 @@ def test_ignored_fields_and_resources_are_left_out():
 
 def test_what_is_not_compared_is_told():
     runs = [end_state([thing(data={"a": name, "b": 1}), thing(name)]) for name in "xy"]
-    assert varying(runs) == ["configmaps ns/web: data.a", "configmaps ns/x"]
+    assert nondeterministic_fields(runs) == ["configmaps ns/web: data.a", "configmaps ns/x"]
 
 
 def test_an_object_that_was_deleted_and_created_again_is_destroyed():
     old, new = ([thing(meta={"uid": uid})] for uid in UIDS[:2])
-    delete = [Call("delete", "configmaps", "ns", "web")]
-    assert destroyed(old, new, delete) == ["configmaps ns/web"]
-    assert destroyed(old, new, [Call("deletecollection", "configmaps", "ns")])
-    assert destroyed(old, old, delete) == destroyed(old, new, []) == []
-    assert destroyed(old, new, delete, ["configmaps *"]) == []
+    delete = [ApiCall("delete", "configmaps", "ns", "web")]
+    assert deleted_object_keys(old, new, delete) == ["configmaps ns/web"]
+    assert deleted_object_keys(old, new, [ApiCall("deletecollection", "configmaps", "ns")])
+    assert deleted_object_keys(old, old, delete) == deleted_object_keys(old, new, []) == []
+    assert deleted_object_keys(old, new, delete, ["configmaps *"]) == []

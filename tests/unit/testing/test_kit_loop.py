@@ -51,7 +51,7 @@ def test_an_operator_that_is_never_quiet_does_not_hold_the_clock_for_ever(caplog
             tasks.create_task(loop.advance(DAY_S, settle_s=0.001))
             async with loop.real_timeout(REAL.monotonic() + 60):
                 while "never quiet" not in caplog.text:
-                    loop.touch()
+                    loop.record_activity()
                     await asyncio.sleep(0)
         return round(loop.ahead_s)
 

@@ -2,16 +2,16 @@
 
 import pytest
 
-from wherry.testing.command.sweep import last_words
-from wherry.testing.faults.fault import Call, Effect, parse_fault
-from wherry.testing.faults.plan import Outcome
-from wherry.testing.faults.runs import Run, Series, Settings
-from wherry.testing.faults.state import differences, rollout
-from wherry.testing.faults.verdict import complaints, remarks
-from wherry.testing.no_proxy import no_proxy
+from wherry.testing.command.sweep import last_informative_line
+from wherry.testing.faults.fault import ApiCall, Effect, parse_fault
+from wherry.testing.faults.plan import RunOutcome
+from wherry.testing.faults.runs import SweepRun, SweepSeries, SweepSettings
+from wherry.testing.faults.state import differences, rollout_cause
+from wherry.testing.faults.verdict import find_regressions, find_warnings
+from wherry.testing.no_proxy import no_proxy_variables
 
-WRITE = Call("create", "configmaps", "default", "db")
-ROLL = Call("patch", "statefulsets.apps", "default", "db", rolls="spec.template.image")
+WRITE = ApiCall("create", "configmaps", "default", "db")
+ROLL = ApiCall("patch", "statefulsets.apps", "default", "db", rolls="spec.template.image")
 CRASH, TIMEOUT = (parse_fault(f"{effect} at {WRITE}") for effect in ("crash", "timeout"))
 
 
@@ -20,11 +20,11 @@ def state(value):
 
 
 def outcome(value, calls=(WRITE,), *, reached=True):
-    return Outcome(state(value), calls=calls, reached=reached)
+    return RunOutcome(state(value), calls=calls, reached=reached)
 
 
 def series(*faulty, calls=(WRITE,)):
-    return Series(Settings(), [outcome("a", calls), outcome("a", calls)], list(faulty))
+    return SweepSeries(SweepSettings(), [outcome("a", calls), outcome("a", calls)], list(faulty))
 
 
 def workload(*names, **spec):
@@ -43,39 +43,42 @@ def workload(*names, **spec):
     ],
 )
 def test_which_writes_replace_pods(resource, new, rolls):
-    assert rollout(resource, workload("A", "B"), new) == rolls
+    assert rollout_cause(resource, workload("A", "B"), new) == rolls
 
 
 @pytest.mark.parametrize(("effect", "is_alarm"), [(Effect.CRASH, True), (Effect.STALE_READ, False)])
 def test_a_needless_rollout_is_an_alarm_unless_the_operator_got_old_data(effect, is_alarm):
-    once, twice = Outcome(calls=(ROLL,)), Outcome(calls=(ROLL, ROLL))
-    said = (complaints if is_alarm else remarks)([once, once], twice, effect)
+    once, twice = RunOutcome(calls=(ROLL,)), RunOutcome(calls=(ROLL, ROLL))
+    said = (find_regressions if is_alarm else find_warnings)([once, once], twice, effect)
     assert ["replaced the pods of statefulsets.apps default/db twice" in line for line in said] == [
         True
     ]
-    assert (remarks if is_alarm else complaints)([once, once], twice, effect) == []
-    assert complaints([once, twice], twice, effect) == []
+    assert (find_warnings if is_alarm else find_regressions)([once, once], twice, effect) == []
+    assert find_regressions([once, twice], twice, effect) == []
 
 
 def test_a_free_choice_is_no_alarm_once_a_further_clean_run_has_made_it():
-    runs = series(Run(CRASH, outcome=outcome("b")))
+    runs = series(SweepRun(CRASH, outcome=outcome("b")))
     assert runs.needs_clean_run
-    runs.add(Run(outcome=outcome("b")))
+    runs.add(SweepRun(outcome=outcome("b")))
     assert not runs.needs_clean_run
     assert runs.verdict(str).failure == ""
 
 
 def test_an_alarm_stands_after_eight_clean_runs():
-    runs = series(Run(CRASH, outcome=outcome("b")))
+    runs = series(SweepRun(CRASH, outcome=outcome("b")))
     while runs.needs_clean_run:
-        runs.add(Run(outcome=outcome("a")))
+        runs.add(SweepRun(outcome=outcome("a")))
     assert len(runs.clean) == 8
     assert 'data.primary is "b", expected "a"' in runs.verdict(str).failure
 
 
 def test_runs_with_the_same_differences_are_one_alarm():
     runs = series(
-        *(Run(f, outcome=outcome(v)) for f, v in ((CRASH, "b"), (TIMEOUT, "b"), (TIMEOUT, "c")))
+        *(
+            SweepRun(f, outcome=outcome(v))
+            for f, v in ((CRASH, "b"), (TIMEOUT, "b"), (TIMEOUT, "c"))
+        )
     )
     head, first, second = runs.verdict(str).failure.split("\n\n")
     assert head == "3 of 3 runs with a fault ended differently"
@@ -86,9 +89,9 @@ def test_runs_with_the_same_differences_are_one_alarm():
     ("runs", "is_empty"),
     [
         (series(), True),
-        (series(Run(CRASH, outcome=outcome("a", reached=False))), True),
-        (series(Run(CRASH, outcome=outcome("a")), calls=(Call("list", "pods"),)), True),
-        (series(Run(CRASH, outcome=outcome("a"))), False),
+        (series(SweepRun(CRASH, outcome=outcome("a", reached=False))), True),
+        (series(SweepRun(CRASH, outcome=outcome("a")), calls=(ApiCall("list", "pods"),)), True),
+        (series(SweepRun(CRASH, outcome=outcome("a"))), False),
     ],
     ids=["no fault", "none happened", "nobody wrote", "one fault"],
 )
@@ -117,7 +120,7 @@ def test_a_long_value_is_shown_where_it_differs(end, other):
     ],
 )
 def test_a_failed_test_is_quoted(output, words):
-    assert last_words(output) == words
+    assert last_informative_line(output) == words
 
 
 @pytest.mark.parametrize(
@@ -133,4 +136,6 @@ def test_a_failed_test_is_quoted(output, words):
     ],
 )
 def test_loopback_bypasses_a_proxy(given, expected):
-    assert no_proxy(given) == ({"no_proxy": expected, "NO_PROXY": expected} if expected else {})
+    assert no_proxy_variables(given) == (
+        {"no_proxy": expected, "NO_PROXY": expected} if expected else {}
+    )

@@ -6,8 +6,8 @@ from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 from wherry.api.volumes import backup
 from wherry.control.explanation import Ref
-from wherry.undo.claims import Backup, Lost, Retained, data_source
-from wherry.undo.consent import widening
+from wherry.undo.claims import BackupSource, LostData, RetainedVolume, data_source
+from wherry.undo.consent import describe_widened_access
 
 MESH = Kind("security.istio.io", "v1", "AuthorizationPolicy", "authorizationpolicies")
 ENFORCE = "pod-security.kubernetes.io/enforce"
@@ -33,7 +33,7 @@ def labelled(**labels):
 
 def reason(kind, old, new, *, is_isolated=True):
     old, new = (None if each is None else {"metadata": {}} | each for each in (old, new))
-    return widening(Ref(kind, "a"), old, new, is_isolated=is_isolated)
+    return describe_widened_access(Ref(kind, "a"), old, new, is_isolated=is_isolated)
 
 
 @pytest.mark.parametrize(
@@ -95,15 +95,15 @@ SAVED = {backup.UID: "u1", backup.LAST: "2026-11-20T03:00:00Z"}
 @pytest.mark.parametrize(
     ("notes", "found", "has_backups", "source"),
     [
-        (SAVED, volume(), True, Retained),
-        ({}, volume(uid=None), False, Retained),  # an interrupted run has reserved it
-        (SAVED, volume("Delete"), True, Backup),
-        (SAVED, None, True, Backup),
-        ({}, volume(uid="u2"), True, Lost),
-        ({}, volume(namespace="other", uid=None), True, Lost),
-        (SAVED, {}, False, Lost),
-        (SAVED | {backup.UID: "copied"}, {}, True, Lost),
-        (SAVED | {backup.COPY: "dump"}, {}, True, Lost),
+        (SAVED, volume(), True, RetainedVolume),
+        ({}, volume(uid=None), False, RetainedVolume),  # an interrupted run has reserved it
+        (SAVED, volume("Delete"), True, BackupSource),
+        (SAVED, None, True, BackupSource),
+        ({}, volume(uid="u2"), True, LostData),
+        ({}, volume(namespace="other", uid=None), True, LostData),
+        (SAVED, {}, False, LostData),
+        (SAVED | {backup.UID: "copied"}, {}, True, LostData),
+        (SAVED | {backup.COPY: "dump"}, {}, True, LostData),
     ],
 )
 def test_source_of_a_claims_data(notes, found, has_backups, source):

@@ -18,23 +18,23 @@ STANDS_BACK: Final = "stands-back-for"
 """The key in the Secret of the challenges that tells all masters of that Deployment."""
 
 
-class Accounts(Meta, frozen=True, kw_only=True):
+class CertManagerAccounts(Meta, frozen=True, kw_only=True):
     """An object, with the ServiceAccounts (`namespace/name`) that it gives to cert-manager."""
 
     names: frozenset[str] = frozenset()
 
 
-def read_deployment(raw: bytes) -> Accounts:
+def read_deployment(raw: bytes) -> CertManagerAccounts:
     """Decode a Deployment; it has an account if it runs cert-manager's controller."""
     meta = msgspec.json.decode(raw, type=Meta).metadata
     template = msgspec.json.decode(raw)["spec"]["template"]
     if not CERT_MANAGER.runs_in(template):
-        return Accounts(metadata=meta)
+        return CertManagerAccounts(metadata=meta)
     name = template["spec"].get("serviceAccountName") or "default"
-    return Accounts(metadata=meta, names=frozenset({f"{meta.namespace}/{name}"}))
+    return CertManagerAccounts(metadata=meta, names=frozenset({f"{meta.namespace}/{name}"}))
 
 
-def read_binding(raw: bytes) -> Accounts:
+def read_binding(raw: bytes) -> CertManagerAccounts:
     """Decode a ClusterRoleBinding; it has its accounts if its role is cert-manager's."""
     binding = msgspec.json.decode(raw)
     role = binding.get("roleRef", {}).get("name", "")
@@ -44,10 +44,12 @@ def read_binding(raw: bytes) -> Accounts:
         for each in binding.get("subjects") or ()
         if theirs and each["kind"] == "ServiceAccount"
     )
-    return Accounts(metadata=msgspec.json.decode(raw, type=Meta).metadata, names=names)
+    return CertManagerAccounts(metadata=msgspec.json.decode(raw, type=Meta).metadata, names=names)
 
 
-def installed(deployments: Iterable[Accounts], bindings: Iterable[Accounts]) -> str:
+def find_installed_cert_manager(
+    deployments: Iterable[CertManagerAccounts], bindings: Iterable[CertManagerAccounts]
+) -> str:
     """Return `namespace/name` of the cert-manager that an administrator has installed, or ""."""
     bound = {name for each in bindings for name in each.names}
     found = (
@@ -59,7 +61,7 @@ def installed(deployments: Iterable[Accounts], bindings: Iterable[Accounts]) -> 
     return min(found, default="")
 
 
-def problem(data: Mapping[str, bytes]) -> str | None:
+def standby_status_line(data: Mapping[str, bytes]) -> str | None:
     """Return a line for `wherry status` if the challenges' Secret says that the add-on stands back."""
     if name := data.get(STANDS_BACK, b"").decode(errors="replace"):
         return (

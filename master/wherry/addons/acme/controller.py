@@ -20,15 +20,20 @@ from wherry.addons.acme import cert_manager, issuer, lego
 from wherry.addons.acme.decide import (
     ISSUER_NAME,
     SERVER,
-    Decision,
-    Order,
+    AcmeOrder,
+    AcmeSnapshot,
+    OrderDecision,
     Secret,
-    World,
-    begun,
-    decide,
+    decide_order,
     next_order_s,
+    record_order_attempt,
 )
-from wherry.addons.acme.wishes import Ingress, claims, fences, wishes
+from wherry.addons.acme.wishes import (
+    Ingress,
+    collect_desired_certificates,
+    collect_host_claims,
+    hosts_by_fenced_namespace,
+)
 from wherry.api import Json, kinds
 from wherry.api.clock import Clock
 from wherry.api.conditions import transition_time
@@ -135,35 +140,44 @@ class Controller:
             it.metadata.key: it for it in (msgspec.json.decode(raw, type=Object) for raw in listed)
         }
         old = {key: msgspec.convert(it.status, CertificateStatus) for key, it in records.items()}
-        stand_back = self._stands_back()
+        stand_back = self._installed_cert_manager()
         ingresses, gateways = self._ingresses.values(), self._gateways.values()
         routes = self._routes.values()
-        fenced = fences(self._namespaces.values(), ingresses, routes)
-        wanted, warnings = ({}, []) if stand_back else wishes(ingresses, gateways, fenced)
+        fenced = hosts_by_fenced_namespace(self._namespaces.values(), ingresses, routes)
+        wanted, warnings = (
+            ({}, []) if stand_back else collect_desired_certificates(ingresses, gateways, fenced)
+        )
         issuers = {} if stand_back else await self._read_issuers()
-        world = World(
+        world = AcmeSnapshot(
             now_s=env.now,
             issuers=issuers,
             secrets=dict(self._certificates.items),
-            served=claims(ingresses, gateways, routes, fenced),
+            served=collect_host_claims(ingresses, gateways, routes, fenced),
             entrance=any(each.status.load_balancer.ingress for each in self._entrance.values()),
             running=env.running,
         )
         decisions = {
-            key: decide(key, wish, old.get(key, CertificateStatus()), world)
+            key: decide_order(key, wish, old.get(key, CertificateStatus()), world)
             for key, wish in wanted.items()
         }
-        actions: list[Action] = [*self._warn(warnings), *self._report(issuers)]
+        actions: list[Action] = [
+            *self._warning_events(warnings),
+            *self._issuer_status_patches(issuers),
+        ]
         actions += await self._answer_challenges(decisions, env.running)
         for key, decision in decisions.items():
             if key not in records:
-                body = _body(MANAGED_CERTIFICATE, key.split("/")[1], await self._owned())
+                body = _build_manifest(
+                    MANAGED_CERTIFICATE, key.split("/")[1], await self._owner_metadata()
+                )
                 actions.append(Create(MANAGED_CERTIFICATE, key.split("/")[0], body))
-            actions += _status(key, decision.status, records.get(key))
+            actions += _status_patches(key, decision.status, records.get(key))
         due = [(key, it.order) for key, it in decisions.items() if it.order and it.due]
-        ready = [(key, order) for key, order in due if key in old and self._is_answered(order)]
+        ready = [
+            (key, order) for key, order in due if key in old and self._is_challenge_served(order)
+        ]
         for key, order in ready[: _MAX_ORDERS - len(env.running)]:
-            actions.append(Run(key, partial(self._order, key, order, old[key])))
+            actions.append(Run(key, partial(self._run_order, key, order, old[key])))
         for key in records.keys() - wanted.keys():
             meta = records[key].metadata
             # The back-off outlives an Ingress that is deleted and created again.
@@ -171,11 +185,13 @@ class Controller:
                 actions.append(Delete(MANAGED_CERTIFICATE, meta.namespace, meta.name, meta.uid))
             else:
                 unused = {"conditions": None, "notAfter": None, "renewalTime": None, "remedy": None}
-                actions += _status(key, unused, records[key])
+                actions += _status_patches(key, unused, records[key])
         return Result(actions, 1.0 if due else _PERIOD_S, _PAUSE_S, independent=True)
 
-    def _stands_back(self) -> str:
-        return cert_manager.installed(self._deployments.values(), self._bindings.values())
+    def _installed_cert_manager(self) -> str:
+        return cert_manager.find_installed_cert_manager(
+            self._deployments.values(), self._bindings.values()
+        )
 
     async def _is_synced(self) -> bool:
         """Tell whether all informers have synced, ignoring kinds that the cluster lacks.
@@ -184,10 +200,10 @@ class Controller:
         """
         await self._deployments.synced.wait()
         await self._bindings.synced.wait()
-        if self._stands_back():
+        if self._installed_cert_manager():
             self._defined = False  # its removal may take the definition along
         elif not self._defined:
-            await self._define()
+            await self._install_issuer_crd()
             self._defined = True
         for informer in self._informers:
             if not informer.synced.is_set():
@@ -196,7 +212,7 @@ class Controller:
                     return False
         return self._issuers.synced.is_set()
 
-    async def _define(self) -> None:
+    async def _install_issuer_crd(self) -> None:
         """Install the ClusterIssuer CRD, unless cert-manager's own is installed.
 
         It is not among the add-on's manifests, because those would overwrite cert-manager's.
@@ -218,7 +234,7 @@ class Controller:
         for each in self._issuers.values():
             name = each.metadata.name
             try:
-                found[name] = lego.unusable() or await self._read_issuer(each, secrets)
+                found[name] = lego.why_unusable() or await self._read_issuer(each, secrets)
             except (ValueError, StatusError) as error:
                 found[name] = str(error)
         return found
@@ -231,14 +247,14 @@ class Controller:
         except issuer.NoAccountKeyError as error:
             name, key = error.args
         with suppress(AlreadyExistsError):
-            body = _body(SECRET, name, {}, data={key: create_key()})
+            body = _build_manifest(SECRET, name, {}, data={key: create_key()})
             await self._api.create(SECRET, msgspec.json.encode(body), issuer.NAMESPACE)
         stored = msgspec.json.decode(
             await self._api.get(SECRET, name, issuer.NAMESPACE), type=Secret
         )
         return issuer.parse(given, {**secrets, name: stored.data})
 
-    def _report(self, issuers: Mapping[str, issuer.Issuer | str]) -> Iterator[Patch]:
+    def _issuer_status_patches(self, issuers: Mapping[str, issuer.Issuer | str]) -> Iterator[Patch]:
         for name, parsed in issuers.items():
             given = self._issuers.get(name) or issuer.ClusterIssuer()
             old = next(iter(given.status.get("conditions") or ()), None)
@@ -258,7 +274,7 @@ class Controller:
                     CLUSTER_ISSUER, "", name, {"status": {"conditions": [condition]}}, "status"
                 )
 
-    def _warn(self, warnings: list[Emit]) -> Iterator[Emit]:
+    def _warning_events(self, warnings: list[Emit]) -> Iterator[Emit]:
         now_s = self._clock.now()
         self._warned_at = {k: at for k, at in self._warned_at.items() if now_s - at < _WARN_AGAIN_S}
         for each in warnings:
@@ -267,7 +283,7 @@ class Controller:
                 yield each
 
     async def _answer_challenges(
-        self, decisions: Mapping[str, Decision], running: frozenset[str]
+        self, decisions: Mapping[str, OrderDecision], running: frozenset[str]
     ) -> list[Apply]:
         """Update the Secret from which the ingress answers ACME HTTP-01 challenges.
 
@@ -286,13 +302,16 @@ class Controller:
         actual, since = secret.data.get(CHALLENGES_KEY, b""), self._answered_since
         answered = (tuple(line.split()) for line in actual.decode(errors="replace").splitlines())
         self._answered_since = {each: since.get(each, self._clock.monotonic()) for each in answered}
-        data = {CHALLENGES_KEY: text, cert_manager.STANDS_BACK: self._stands_back().encode()}
+        data = {
+            CHALLENGES_KEY: text,
+            cert_manager.STANDS_BACK: self._installed_cert_manager().encode(),
+        }
         if all(secret.data.get(key, b"") == value for key, value in data.items()):
             return []
-        body = _body(SECRET, CHALLENGES, await self._owned(), data=data)
+        body = _build_manifest(SECRET, CHALLENGES, await self._owner_metadata(), data=data)
         return [Apply(SECRET, _SYSTEM, CHALLENGES, body)]
 
-    async def _owned(self) -> Json:
+    async def _owner_metadata(self) -> Json:
         """Return metadata with an ownerReference to the add-on's ClusterRole `wherry:acme`.
 
         The garbage collector then deletes the object when the add-on is removed.
@@ -302,16 +321,20 @@ class Controller:
         owner = {"apiVersion": kind.api_version, "kind": kind.kind, "name": role.name}
         return {"ownerReferences": [owner | {"uid": role.uid}]}
 
-    def _is_answered(self, order: Order) -> bool:
+    def _is_challenge_served(self, order: AcmeOrder) -> bool:
         now_s, account = self._clock.monotonic(), order.issuer.account.thumbprint
         since = [self._answered_since.get((host, account)) for host in order.wish.hosts]
         settled = all(each is not None and now_s - each >= self._settle_s for each in since)
         return settled or bool(order.solver.provider)
 
-    async def _order(self, key: str, order: Order, old: CertificateStatus) -> Result:
+    async def _run_order(self, key: str, order: AcmeOrder, old: CertificateStatus) -> Result:
         namespace, name = key.split("/")
         body = msgspec.json.encode(
-            {"status": {"lastOrder": begun(old.last_order, order, self._clock.now())}}
+            {
+                "status": {
+                    "lastOrder": record_order_attempt(old.last_order, order, self._clock.now())
+                }
+            }
         )
         await self._api.patch(MANAGED_CERTIFICATE, name, body, namespace, subresource="status")
         log.info("%s: ordering a certificate for %s", key, ", ".join(order.wish.hosts))
@@ -322,15 +345,19 @@ class Controller:
                     raise lego.OrderError(
                         f"Secret {name} is not of type {_TLS}; use another secretName"
                     )
-            await self._save(namespace, name, order, await lego.obtain(order))
+            await self._save_certificate(
+                namespace, name, order, await lego.obtain_certificate(order)
+            )
             outcome: Json = {"lastOrder": {"error": ""}, "issuedFor": order.wish.hosts}
             log.info("%s: issued", key)
         except WherryError as error:
             outcome = {"lastOrder": {"error": str(error)}}
             log.warning("%s: %s", key, error)
-        return Result(_status(key, outcome), again_s=0)
+        return Result(_status_patches(key, outcome), again_s=0)
 
-    async def _save(self, namespace: str, name: str, order: Order, data: dict[str, bytes]) -> None:
+    async def _save_certificate(
+        self, namespace: str, name: str, order: AcmeOrder, data: dict[str, bytes]
+    ) -> None:
         """Write an issued certificate to its TLS Secret, retrying for about two minutes.
 
         Losing it would need a new order, which counts against the authority's rate limits.
@@ -342,7 +369,7 @@ class Controller:
             SERVER: order.issuer.acme.server,
         }
         body = msgspec.json.encode(
-            _body(SECRET, name, {"annotations": notes}, type=_TLS, data=data)
+            _build_manifest(SECRET, name, {"annotations": notes}, type=_TLS, data=data)
         )
         for left in reversed(range(_SAVE_ATTEMPTS)):
             try:
@@ -355,12 +382,12 @@ class Controller:
                 return
 
 
-def _body(kind: Kind, name: str, metadata: Json, **fields: Any) -> Json:
+def _build_manifest(kind: Kind, name: str, metadata: Json, **fields: Any) -> Json:
     head = {"apiVersion": kind.api_version, "kind": kind.kind}
     return head | {"metadata": {"name": name, **metadata}, **msgspec.to_builtins(fields)}
 
 
-def _status(key: str, status: Json, record: Object | None = None) -> list[Patch]:
+def _status_patches(key: str, status: Json, record: Object | None = None) -> list[Patch]:
     """Return the patch of a ManagedCertificate's status, unless the `record` has these values."""
     if record and all(record.status.get(field) == value for field, value in status.items()):
         return []

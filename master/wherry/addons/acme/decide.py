@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.addons.acme.issuer import TRUSTED, Issuer, Solver
-from wherry.addons.acme.keys import Leaf, parse_leaf
-from wherry.addons.acme.wishes import Claim, Wish, rival
+from wherry.addons.acme.keys import LeafCertificate, parse_leaf
+from wherry.addons.acme.wishes import DesiredCertificate, HostClaim, find_rival_namespace
 from wherry.api import Json
 from wherry.api.conditions import find, transition_time
 from wherry.api.gateway import Object
@@ -37,7 +37,7 @@ class Secret(Object, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class World:
+class AcmeSnapshot:
     """The snapshot of the cluster from which one pass decides about all ACME certificates.
 
     Attributes:
@@ -50,16 +50,16 @@ class World:
     now_s: float
     issuers: Mapping[str, Issuer | str]
     secrets: Mapping[str, Secret]
-    served: set[Claim]
+    served: set[HostClaim]
     entrance: bool
     running: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class AcmeOrder:
     """An ACME order for one certificate: its hosts, issuer and challenge solver."""
 
-    wish: Wish
+    wish: DesiredCertificate
     issuer: Issuer
     solver: Solver
 
@@ -74,18 +74,20 @@ class Order:
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class OrderDecision:
     """A ManagedCertificate's new status, its ACME order, and whether to start that now.
 
     `order` is None if no order can be made.
     """
 
     status: Json
-    order: Order | None = None
+    order: AcmeOrder | None = None
     due: bool = False
 
 
-def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decision:
+def decide_order(
+    key: str, wish: DesiredCertificate, old: CertificateStatus, world: AcmeSnapshot
+) -> OrderDecision:
     """Decide whether to order a certificate for the TLS Secret `key` (`namespace/name`).
 
     `wish` is the wanted certificate, and `old` the current status of its ManagedCertificate.
@@ -95,7 +97,7 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
     if leaf and not leaf.hosts.issuperset(wish.hosts):
         leaf = None
 
-    def status(reason: str, cause: str = "", remedy: str = "") -> Json:
+    def build_status(reason: str, cause: str = "", remedy: str = "") -> Json:
         valid = leaf is not None and now_s < leaf.not_after_s
         state = "the Secret has no certificate for its hosts"
         if leaf:
@@ -107,7 +109,7 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
             "issuer": wish.issuer,
             "hosts": wish.hosts,
             "notAfter": format_time(leaf.not_after_s) if leaf else None,
-            "renewalTime": format_time(leaf.renewal_s) if leaf else None,
+            "renewalTime": format_time(leaf.renewal_time_s) if leaf else None,
             "remedy": remedy or None,
             "conditions": [
                 {
@@ -123,13 +125,13 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
             ],
         }
 
-    order, last = _order(key, wish, old, world), old.last_order
-    if not isinstance(order, Order):
-        return Decision(status(*order))
+    order, last = _build_order(key, wish, old, world), old.last_order
+    if not isinstance(order, AcmeOrder):
+        return OrderDecision(build_status(*order))
     if key in world.running:
-        return Decision(status("Ordering"), order)
-    if _is_current(leaf, secret, order, now_s):
-        return Decision(status("Issued"), order)
+        return OrderDecision(build_status("Ordering"), order)
+    if _is_certificate_current(leaf, secret, order, now_s):
+        return OrderDecision(build_status("Issued"), order)
     if last.digest == order.digest and now_s < next_order_s(last):
         namespace, name = key.split("/")
         cause = last.error or "the certificate was ordered a short time ago"
@@ -137,13 +139,15 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
             f"the next order is at {format_time(next_order_s(last))}, or at once after "
             f"'kubectl -n {namespace} delete managedcertificate {name}'"
         )
-        return Decision(status("OrderFailed" if last.error else "BackOff", cause, remedy), order)
-    return Decision(status("Pending"), order, due=True)
+        return OrderDecision(
+            build_status("OrderFailed" if last.error else "BackOff", cause, remedy), order
+        )
+    return OrderDecision(build_status("Pending"), order, due=True)
 
 
-def _order(
-    key: str, wish: Wish, old: CertificateStatus, world: World
-) -> Order | tuple[str, str, str]:
+def _build_order(
+    key: str, wish: DesiredCertificate, old: CertificateStatus, world: AcmeSnapshot
+) -> AcmeOrder | tuple[str, str, str]:
     """Return the ACME order for a certificate, or (reason, cause, remedy) if none can be made."""
     issuer = world.issuers.get(wish.issuer, "it does not exist")
     if isinstance(issuer, str):
@@ -153,7 +157,7 @@ def _order(
     # A Secret keeps the hosts it has, or any namespace could stop the renewals of another.
     new = [] if namespace in issuer.trusted else [h for h in wish.hosts if h not in old.issued_for]
     for host in new:
-        if other := rival(namespace, host, world.served):
+        if other := find_rival_namespace(namespace, host, world.served):
             return (
                 "HostOfOtherNamespace",
                 f"namespace {other} also serves {host}",
@@ -162,7 +166,7 @@ def _order(
                     f"in the annotation {TRUSTED} of ClusterIssuer {wish.issuer}"
                 ),
             )
-    if (solver := issuer.solver(wish.hosts, wish.labels)) is None:
+    if (solver := issuer.select_solver(wish.hosts, wish.labels)) is None:
         return (
             "NoSolver",
             f"no solver of ClusterIssuer {wish.issuer} covers all of {', '.join(wish.hosts)}",
@@ -177,10 +181,12 @@ def _order(
                 "with --enable ingress, and see 'wherry why -n kube-system service/wherry-ingress'"
             ),
         )
-    return Order(wish, issuer, solver)
+    return AcmeOrder(wish, issuer, solver)
 
 
-def _is_current(leaf: Leaf | None, secret: Secret, order: Order, now_s: float) -> bool:
+def _is_certificate_current(
+    leaf: LeafCertificate | None, secret: Secret, order: AcmeOrder, now_s: float
+) -> bool:
     """Tell whether a Secret's certificate `leaf` fits `order` and needs no renewal yet.
 
     A certificate that cert-manager obtained from the same issuer counts too.
@@ -188,7 +194,7 @@ def _is_current(leaf: Leaf | None, secret: Secret, order: Order, now_s: float) -
     notes, server = secret.metadata.annotations, order.issuer.acme.server
     return (
         leaf is not None
-        and now_s < leaf.renewal_s
+        and now_s < leaf.renewal_time_s
         and leaf.hosts == set(order.wish.hosts)
         and (notes.get(ISSUER_NAME), notes.get(SERVER, server)) == (order.wish.issuer, server)
     )
@@ -199,7 +205,7 @@ def next_order_s(last: LastOrder) -> float:
     return parse_time(last.time) + min(_FIRST_S * 2.0 ** min(last.attempts - 1, 16), _LONGEST_S)
 
 
-def begun(last: LastOrder, order: Order, now_s: float) -> LastOrder:
+def record_order_attempt(last: LastOrder, order: AcmeOrder, now_s: float) -> LastOrder:
     """Return the `status.lastOrder` to store before `order` starts, counting the attempt.
 
     Its error says "interrupted" until the outcome overwrites it.
@@ -213,7 +219,7 @@ def begun(last: LastOrder, order: Order, now_s: float) -> LastOrder:
     )
 
 
-def problem(records: Mapping[str, ManagedCertificate], now_s: float) -> str | None:
+def failing_certificate_line(records: Mapping[str, ManagedCertificate], now_s: float) -> str | None:
     """Return a line for `wherry status` on the failing certificate that expires first, or None.
 
     An overdue renewal counts as failing even without a Failed condition, because conditions are not

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.addons.acme.keys import Account, parse_account
+from wherry.addons.acme.keys import AccountKey, parse_account
 from wherry.api import Json
 from wherry.api.gateway import Object
 from wherry.api.objects import View
@@ -53,28 +53,28 @@ class ClusterIssuer(Object, frozen=True, kw_only=True):
     spec: Json = {}
 
 
-class _Strict(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class _StrictView(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
     pass
 
 
-class _SecretKey(_Strict, frozen=True, kw_only=True):
+class _SecretKey(_StrictView, frozen=True, kw_only=True):
     name: str
     key: str = "tls.key"
 
 
-class _Selector(_Strict, frozen=True, kw_only=True):
+class _Selector(_StrictView, frozen=True, kw_only=True):
     dns_names: list[str] = []
     dns_zones: list[str] = []
     match_labels: dict[str, str] = {}
 
 
-class _Solver(_Strict, frozen=True, kw_only=True):
+class _Solver(_StrictView, frozen=True, kw_only=True):
     selector: _Selector = _Selector()
     http01: dict[str, Json] = {}
     dns01: dict[str, Json] = {}
 
 
-class _Acme(_Strict, frozen=True, kw_only=True):
+class _AcmeSpec(_StrictView, frozen=True, kw_only=True):
     server: str
     email: str
     private_key_secret_ref: _SecretKey
@@ -84,8 +84,8 @@ class _Acme(_Strict, frozen=True, kw_only=True):
     disable_account_key_generation: bool = False
 
 
-class _Spec(_Strict, frozen=True, kw_only=True):
-    acme: _Acme
+class _Spec(_StrictView, frozen=True, kw_only=True):
+    acme: _AcmeSpec
 
 
 class NoAccountKeyError(ValueError):
@@ -108,13 +108,13 @@ class Issuer:
     The `trusted` namespaces may get certificates for hosts that other namespaces also serve.
     """
 
-    acme: _Acme
-    account: Account
+    acme: _AcmeSpec
+    account: AccountKey
     solvers: Sequence[Solver]
     dns_arguments: Sequence[str]
     trusted: Sequence[str]
 
-    def solver(self, hosts: Sequence[str], labels: Mapping[str, str]) -> Solver | None:
+    def select_solver(self, hosts: Sequence[str], labels: Mapping[str, str]) -> Solver | None:
         """Return the most specific challenge solver that covers all `hosts`, or None.
 
         lego uses a single solver for an order. `labels` are those of the Ingress or Gateway.
@@ -125,19 +125,19 @@ class Issuer:
             for each in self.solvers
             if (each.provider or not wildcard)
             and each.selector.match_labels.items() <= labels.items()
-            and all(_specificity(each.selector, host) >= 0 for host in hosts)
+            and all(_selector_specificity(each.selector, host) >= 0 for host in hosts)
         ]
         return max(
             usable,
             key=lambda it: (
-                min(_specificity(it.selector, host) for host in hosts),
+                min(_selector_specificity(it.selector, host) for host in hosts),
                 len(it.selector.match_labels),
             ),
             default=None,
         )
 
 
-def _specificity(selector: _Selector, host: str) -> int:
+def _selector_specificity(selector: _Selector, host: str) -> int:
     """Rank a solver's selector for a host: an exact name, then the longest zone; -1 if no match."""
     if host in selector.dns_names:
         return len(host) + 1
@@ -151,41 +151,45 @@ def parse(issuer: ClusterIssuer, secrets: Secrets) -> Issuer:
     Raises:
         ValueError: the ClusterIssuer cannot be used; the message says why.
     """
-    acme, notes = _convert(issuer.spec, _Spec).acme, issuer.metadata.annotations
+    acme, notes = _convert_to_view(issuer.spec, _Spec).acme, issuer.metadata.annotations
     if not re.fullmatch(r"https://[-\w.:\[\]]+(/[!-~]*)?", acme.server):
         raise ValueError("spec.acme.server is not an https:// URL")
     if not re.fullmatch(r"[-\w.+=']+@[-\w.]+", acme.email):
         raise ValueError("spec.acme.email is not an email address")
-    solvers = [_solver(each, secrets) for each in acme.solvers]
+    solvers = [_parse_solver(each, secrets) for each in acme.solvers]
     ref = acme.private_key_secret_ref
     if ref.name not in secrets and not acme.disable_account_key_generation:
         raise NoAccountKeyError(ref.name, ref.key)
-    if (account := parse_account(_value(ref, secrets).encode())) is None:
+    if (account := parse_account(_secret_value(ref, secrets).encode())) is None:
         raise ValueError(f"Secret {NAMESPACE}/{ref.name} has no RSA or ECDSA key as PEM")
-    arguments = [f"--dns.resolvers={each}" for each in _words(notes.get(_RESOLVERS, ""))]
+    arguments = [f"--dns.resolvers={each}" for each in _split_list(notes.get(_RESOLVERS, ""))]
     if notes.get(_AUTHORITATIVE) == "false":
         arguments.append("--dns.disable-cp")
-    trusted = _words(notes.get(TRUSTED, ""))
+    trusted = _split_list(notes.get(TRUSTED, ""))
     return Issuer(
         acme=acme, account=account, solvers=solvers, dns_arguments=arguments, trusted=trusted
     )
 
 
-def _solver(given: _Solver, secrets: Secrets) -> Solver:
+def _parse_solver(given: _Solver, secrets: Secrets) -> Solver:
     if len(given.http01) + len(given.dns01) != 1:
         raise ValueError("a solver needs either http01 or dns01, with one entry")
     ((name, fields),) = (given.http01 or given.dns01).items()
     if given.http01:
-        _refuse_others(f"http01.{name}", fields, ("class", "ingressClassName", "parentRefs"))
+        _reject_unsupported_fields(
+            f"http01.{name}", fields, ("class", "ingressClassName", "parentRefs")
+        )
         return Solver(given.selector)
     if name == "webhook":
-        return _any_provider(given.selector, fields, secrets)
+        return _parse_webhook_solver(given.selector, fields, secrets)
     if name not in _PROVIDERS:
         raise ValueError(f"dns01.{name} is not supported; name lego's provider in dns01.webhook")
-    _refuse_others(f"dns01.{name}", fields, list(_PROVIDERS[name]))
+    _reject_unsupported_fields(f"dns01.{name}", fields, list(_PROVIDERS[name]))
     variables = {
         _PROVIDERS[name][key]: (
-            _value(_convert(value, _SecretKey), secrets) if key.endswith("Ref") else str(value)
+            _secret_value(_convert_to_view(value, _SecretKey), secrets)
+            if key.endswith("Ref")
+            else str(value)
         )
         for key, value in fields.items()
     }
@@ -196,11 +200,11 @@ def _solver(given: _Solver, secrets: Secrets) -> Solver:
     return Solver(given.selector, name, variables)
 
 
-def _any_provider(selector: _Selector, webhook: Json, secrets: Secrets) -> Solver:
+def _parse_webhook_solver(selector: _Selector, webhook: Json, secrets: Secrets) -> Solver:
     config = webhook.get("config")
     if webhook.get("groupName") != "acme.wherry.io" or not isinstance(config, dict):
         raise ValueError("dns01.webhook needs the groupName acme.wherry.io, and config.secretName")
-    _refuse_others("dns01.webhook.config", config, ["secretName"])
+    _reject_unsupported_fields("dns01.webhook.config", config, ["secretName"])
     provider, name = str(webhook.get("solverName")), str(config.get("secretName"))
     if provider in ("exec", "manual"):
         raise ValueError(
@@ -210,7 +214,7 @@ def _any_provider(selector: _Selector, webhook: Json, secrets: Secrets) -> Solve
         raise ValueError(f"Secret {NAMESPACE}/{name} does not exist")
     variables = {}
     for key in secrets[name]:
-        value = _value(_SecretKey(name=name, key=key), secrets)
+        value = _secret_value(_SecretKey(name=name, key=key), secrets)
         if key.endswith("_FILE"):
             raise ValueError(
                 f"Secret {NAMESPACE}/{name}: lego cannot read files, so {key} is not allowed"
@@ -219,12 +223,12 @@ def _any_provider(selector: _Selector, webhook: Json, secrets: Secrets) -> Solve
     return Solver(selector, provider, variables)
 
 
-def _refuse_others(where: str, fields: Json, served: Sequence[str]) -> None:
+def _reject_unsupported_fields(where: str, fields: Json, served: Sequence[str]) -> None:
     if others := fields.keys() - set(served):
         raise ValueError(f"{where}.{min(others)} is not supported")
 
 
-def _value(ref: _SecretKey, secrets: Secrets) -> str:
+def _secret_value(ref: _SecretKey, secrets: Secrets) -> str:
     """Return the text of the Secret key `ref`, without white space or a byte order mark.
 
     Editors add both. Raises `ValueError` if the Secret or key is missing.
@@ -234,12 +238,12 @@ def _value(ref: _SecretKey, secrets: Secrets) -> str:
     return secrets[ref.name][ref.key].decode("utf-8-sig", "replace").strip()
 
 
-def _convert(value: Any, view: Any) -> Any:
+def _convert_to_view(value: Any, view: Any) -> Any:
     try:
         return msgspec.convert(value, view)
     except msgspec.ValidationError as error:
         raise ValueError(f"the add-on acme does not support this spec: {error}") from error
 
 
-def _words(text: str) -> list[str]:
+def _split_list(text: str) -> list[str]:
     return text.replace(",", " ").split()

@@ -34,7 +34,7 @@ _UNREADABLE: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Account:
+class AccountKey:
     """An ACME account's private key in the PEM form that lego reads, and its JWK thumbprint.
 
     The thumbprint follows RFC 7638.
@@ -45,7 +45,7 @@ class Account:
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
+class LeafCertificate:
     """The DNS names of a TLS certificate, and its validity period in epoch seconds."""
 
     hosts: frozenset[str]
@@ -53,13 +53,13 @@ class Leaf:
     not_after_s: float
 
     @property
-    def renewal_s(self) -> float:
+    def renewal_time_s(self) -> float:
         """When to renew the certificate: after two thirds of its lifetime, as cert-manager does."""
         return self.not_after_s - (self.not_after_s - self.not_before_s) / 3
 
 
 @functools.lru_cache(maxsize=64)
-def parse_account(pem: bytes) -> Account | None:
+def parse_account(pem: bytes) -> AccountKey | None:
     """Parse an ACME account's private key; None unless it is RSA, P-256 or P-384.
 
     cert-manager generates RSA keys.
@@ -70,20 +70,20 @@ def parse_account(pem: bytes) -> Account | None:
         return None
     if isinstance(key, rsa.RSAPrivateKey):
         numbers = key.public_key().public_numbers()
-        jwk = {"e": _number(numbers.e), "kty": "RSA", "n": _number(numbers.n)}
+        jwk = {"e": _base64url_integer(numbers.e), "kty": "RSA", "n": _base64url_integer(numbers.n)}
     elif isinstance(key, ec.EllipticCurvePrivateKey) and key.key_size in (256, 384):
         point, bits = key.public_key().public_numbers(), key.key_size
-        x, y = _number(point.x, bits), _number(point.y, bits)
+        x, y = _base64url_integer(point.x, bits), _base64url_integer(point.y, bits)
         jwk = {"crv": f"P-{bits}", "kty": "EC", "x": x, "y": y}
     else:
         return None
     digest = hashlib.sha256(json.dumps(jwk, separators=(",", ":")).encode()).digest()
     old_form = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-    return Account(old_form, _base64url(digest))
+    return AccountKey(old_form, _base64url(digest))
 
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
-def parse_leaf(chain: bytes, key: bytes) -> Leaf | None:
+def parse_leaf(chain: bytes, key: bytes) -> LeafCertificate | None:
     """Read a certificate's hosts and validity; None if it is unreadable or `key` is not its key."""
     try:
         leaf = x509.load_pem_x509_certificate(chain)
@@ -92,14 +92,14 @@ def parse_leaf(chain: bytes, key: bytes) -> Leaf | None:
             return None
     except _UNREADABLE:
         return None
-    return Leaf(
+    return LeafCertificate(
         frozenset(names.get_values_for_type(x509.DNSName)),
         leaf.not_valid_before_utc.timestamp(),
         leaf.not_valid_after_utc.timestamp(),
     )
 
 
-def _number(value: int, bits: int = 0) -> str:
+def _base64url_integer(value: int, bits: int = 0) -> str:
     return _base64url(value.to_bytes(((bits or value.bit_length()) + 7) // 8))
 
 

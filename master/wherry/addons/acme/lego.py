@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from wherry.addons.acme.decide import Order
+from wherry.addons.acme.decide import AcmeOrder
 from wherry.api.errors import WherryError
 from wherry.system import confine
-from wherry.system.jail import HOME, jail, proxies, system_authorities
+from wherry.system.jail import HOME, proxy_environment, system_ca_bundle, temporary_jail
 
 _DEADLINE_S: Final = 1800
 """Some providers wait a quarter of an hour for their name servers."""
@@ -31,7 +31,7 @@ class OrderError(WherryError):
     """An ACME order has failed; the message is meant for the certificate's owner."""
 
 
-def unusable() -> str:
+def why_unusable() -> str:
     """Return why this master's `lego` cannot be used, and what helps; "" if it can."""
     host = os.uname().nodename
     if not (program := shutil.which("lego")):
@@ -54,7 +54,7 @@ def _is_version_4(program: str, _changed_ns: int) -> bool:
     return all(flag in done.stdout for flag in (b"--server", b"--filename"))
 
 
-async def obtain(order: Order) -> dict[str, bytes]:
+async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
     """Run lego for an ACME order, and return the Secret data `tls.crt` and `tls.key`.
 
     Cancelling the call kills lego.
@@ -65,19 +65,23 @@ async def obtain(order: Order) -> dict[str, bytes]:
     acme = order.issuer.acme
     home = f"{HOME}/accounts/{urlsplit(acme.server).netloc.replace(':', '_')}/{acme.email}"
     # As cert-manager: a wildcard CNAME to a DynDNS name would lead the challenge out of the zone.
-    variables = {**proxies(), "LEGO_DISABLE_CNAME_SUPPORT": "true", **order.solver.variables}
+    variables = {
+        **proxy_environment(),
+        "LEGO_DISABLE_CNAME_SUPPORT": "true",
+        **order.solver.variables,
+    }
     variables |= {"HOME": HOME, "SSL_CERT_FILE": _AUTHORITIES, "GODEBUG": "netdns=go"}
     try:
-        with jail(shutil.which("lego") or "lego") as place:
-            place.give_libraries()
-            place.give(_AUTHORITIES, system_authorities() + acme.ca_bundle)
-            place.give(f"{home}/keys/{acme.email}.key", order.issuer.account.pem)
+        with temporary_jail(shutil.which("lego") or "lego") as place:
+            place.copy_libraries()
+            place.add_file(_AUTHORITIES, system_ca_bundle() + acme.ca_bundle)
+            place.add_file(f"{home}/keys/{acme.email}.key", order.issuer.account.pem)
             if not os.geteuid():  # lego writes account.json there
                 os.chown(f"{place.root}{home}", confine.USER, confine.USER)
             async with asyncio.timeout(_DEADLINE_S):
-                status = await place.run(list(_arguments(order)), variables)
+                status = await place.run(list(_lego_arguments(order)), variables)
             if status:
-                said = _error(place.err.read_text(errors="replace"), order)
+                said = _error_from_log(place.err.read_text(errors="replace"), order)
                 raise OrderError(f"lego exited with status {status}: {said}")
             made = place.root / "tmp/certificates"
             return {name: (made / name).read_bytes() for name in ("tls.crt", "tls.key")}
@@ -87,7 +91,7 @@ async def obtain(order: Order) -> dict[str, bytes]:
         raise OrderError(f"lego cannot run on {os.uname().nodename}: {error}") from error
 
 
-def _arguments(order: Order) -> Iterator[str]:
+def _lego_arguments(order: AcmeOrder) -> Iterator[str]:
     acme = order.issuer.acme
     yield from (f"--server={acme.server}", f"--email={acme.email}", "--accept-tos")
     yield from (f"--path={HOME}", "--filename=tls", "--key-type=ec256")
@@ -101,7 +105,7 @@ def _arguments(order: Order) -> Iterator[str]:
         yield f"--preferred-chain={acme.preferred_chain}"
 
 
-def _error(log: str, order: Order) -> str:
+def _error_from_log(log: str, order: AcmeOrder) -> str:
     """Return the last entry of lego's `log` as an error message, with credentials removed.
 
     The namespace's users can read the message, and a DNS provider may quote a token in it.

@@ -24,18 +24,18 @@ _THEIRS: Final = re.compile(r"(acme\.)?cert-manager\.io/.*|kubernetes\.io/tls-ac
 _HARMLESS: Final = (ISSUER_ANNOTATION, "acme.cert-manager.io/http01-edit-in-place")
 
 
-class _Rule(View, frozen=True, kw_only=True):
+class _IngressRule(View, frozen=True, kw_only=True):
     host: str = ""
 
 
-class _Tls(View, frozen=True, kw_only=True):
+class _IngressTls(View, frozen=True, kw_only=True):
     hosts: list[str] = []
     secret_name: str = ""
 
 
 class _IngressSpec(View, frozen=True, kw_only=True):
-    rules: list[_Rule] = []
-    tls: list[_Tls] = []
+    rules: list[_IngressRule] = []
+    tls: list[_IngressTls] = []
 
 
 class Ingress(Object, frozen=True, kw_only=True):
@@ -45,7 +45,7 @@ class Ingress(Object, frozen=True, kw_only=True):
 
 
 @dataclass(slots=True)
-class Wish:
+class DesiredCertificate:
     """The certificate that a TLS Secret should hold: its ClusterIssuer and hosts.
 
     `hosts` is the union over all Ingresses and Gateways that name the Secret.
@@ -57,7 +57,7 @@ class Wish:
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class HostClaim:
     """Records that an Ingress, Gateway or HTTPRoute serves `host` on behalf of `namespaces`.
 
     Those are the object's own namespace and, for an HTTPRoute, that of its Gateway.
@@ -71,7 +71,7 @@ Fences = Mapping[str, set[str]]
 """By fenced namespace, the only hosts that it can claim and have certificates for."""
 
 
-def fences(
+def hosts_by_fenced_namespace(
     namespaces: Iterable[Meta], ingresses: Sequence[Ingress], routes: Sequence[HttpRoute]
 ) -> Fences:
     """Return the hosts that each fenced namespace routes; admission has checked those."""
@@ -89,15 +89,15 @@ def _is_fenced_off(namespace: str, host: str, fenced: Fences | None) -> bool:
     return fenced is not None and namespace in fenced and host not in fenced[namespace]
 
 
-def wishes(
+def collect_desired_certificates(
     ingresses: Sequence[Ingress], gateways: Sequence[Gateway], fenced: Fences | None = None
-) -> tuple[dict[str, Wish], list[Emit]]:
+) -> tuple[dict[str, DesiredCertificate], list[Emit]]:
     """Return the certificates that Ingresses and Gateways ask for, and warning Events.
 
     The certificates are keyed by their Secret's `namespace/name`. The Events report requests that
     are left out.
     """
-    found: dict[str, Wish] = {}
+    found: dict[str, DesiredCertificate] = {}
     warnings, counts = [], Counter[str]()
     owners: list[tuple[Kind, Ingress | Gateway]] = [(INGRESS, each) for each in ingresses]
     owners += [(GATEWAY, each) for each in gateways]
@@ -111,7 +111,7 @@ def wishes(
             for key in meta.annotations
             if _THEIRS.fullmatch(key) and key not in harmless
         ]
-        entries = list(_entries(owner)) if issuer and not meta.deleting else []
+        entries = list(_tls_entries(owner)) if issuer and not meta.deleting else []
         if issuer and not entries:
             problems.append("no certificate is ordered: it has no TLS settings with a Secret")
         for where, secret, hosts in entries:
@@ -129,7 +129,9 @@ def wishes(
             if counts[meta.namespace] > MAX_HOSTS:
                 problems.append(f"{where} is skipped: the namespace has over {MAX_HOSTS} hosts")
                 break
-            wish = found.setdefault(f"{meta.namespace}/{secret}", Wish(issuer, meta.labels))
+            wish = found.setdefault(
+                f"{meta.namespace}/{secret}", DesiredCertificate(issuer, meta.labels)
+            )
             if wish.issuer == issuer:
                 wish.hosts = list(dict.fromkeys([*wish.hosts, *hosts]))
             else:
@@ -140,7 +142,7 @@ def wishes(
     return found, warnings
 
 
-def _entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
+def _tls_entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
     """Yield (field, Secret name, hosts) for each TLS entry of an Ingress or Gateway.
 
     The name is "" if the reference is not to a Secret of the same namespace.
@@ -155,42 +157,44 @@ def _entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
             yield f"listener {listener.name}", ref.name if own else "", [listener.hostname]
 
 
-def claims(
+def collect_host_claims(
     ingresses: Sequence[Ingress],
     gateways: Sequence[Gateway],
     routes: Sequence[HttpRoute],
     fenced: Fences | None = None,
-) -> set[Claim]:
+) -> set[HostClaim]:
     """Return each host that Ingresses, Gateways and HTTPRoutes serve, with its namespaces.
 
     A rule without a host claims no name.
     """
-    found: set[Claim] = set()
+    found: set[HostClaim] = set()
     for ingress in ingresses:
         hosts = [rule.host for rule in ingress.spec.rules]
         hosts += [host for tls in ingress.spec.tls for host in tls.hosts]
-        found |= {Claim(host, (ingress.metadata.namespace,)) for host in hosts}
+        found |= {HostClaim(host, (ingress.metadata.namespace,)) for host in hosts}
     for gateway in gateways:
         found |= {
-            Claim(it.hostname, (gateway.metadata.namespace,)) for it in gateway.spec.listeners
+            HostClaim(it.hostname, (gateway.metadata.namespace,)) for it in gateway.spec.listeners
         }
     for route in routes:
         own = route.metadata.namespace
         for parent in (ref for ref in route.spec.parent_refs if ref.is_a(GATEWAY)):
-            found |= {Claim(host, (own, parent.namespace or own)) for host in route.spec.hostnames}
+            found |= {
+                HostClaim(host, (own, parent.namespace or own)) for host in route.spec.hostnames
+            }
     return {each for each in found if not _is_fenced_off(each.namespaces[0], each.host, fenced)}
 
 
-def rival(namespace: str, host: str, served: set[Claim]) -> str:
+def find_rival_namespace(namespace: str, host: str, served: set[HostClaim]) -> str:
     """Return a namespace besides `namespace` that serves `host` (wildcards count), or ""."""
     others = (
         claim.namespaces[0]
         for claim in served
         if namespace not in claim.namespaces
-        and (_covers(claim.host, host) or _covers(host, claim.host))
+        and (_pattern_covers_host(claim.host, host) or _pattern_covers_host(host, claim.host))
     )
     return min(others, default="")
 
 
-def _covers(wider: str, host: str) -> bool:
+def _pattern_covers_host(wider: str, host: str) -> bool:
     return wider == host or (wider.startswith("*.") and host.endswith(wider[1:]))

@@ -35,7 +35,7 @@ _SKEW_S: Final = 600.0
 """How far another machine's clock may be ahead before its times count as the future."""
 
 
-class Snapshot(msgspec.Struct, frozen=True):
+class ResticSnapshot(msgspec.Struct, frozen=True):
     """An entry of `restic snapshots --json`."""
 
     id: str
@@ -44,7 +44,7 @@ class Snapshot(msgspec.Struct, frozen=True):
     tags: list[str] = []
     hostname: str = ""
 
-    def tag(self, name: str) -> str:
+    def tag_value(self, name: str) -> str:
         """Return the value of the tag `name=VALUE`, "" if there is none."""
         return next((t.partition("=")[2] for t in self.tags if t.startswith(f"{name}=")), "")
 
@@ -54,9 +54,9 @@ class Snapshot(msgspec.Struct, frozen=True):
         return parse_time(self.time)
 
     @property
-    def below(self) -> str:
+    def restore_subdirectory(self) -> str:
         """Where restic must put the snapshot to give a directory `data`; one of files holds that."""
-        return "data" if self.tag("kind") == "dump" else ""
+        return "data" if self.tag_value("kind") == "dump" else ""
 
     def is_future(self, now: float) -> bool:
         """Tell whether only a wrong clock can have given the snapshot's time."""
@@ -64,7 +64,7 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class BackupRun:
     """The restic snapshots of one backup of one PersistentVolumeClaim.
 
     `record` holds the claim's manifest, and is None if the backup is incomplete. `at` (epoch
@@ -72,25 +72,27 @@ class Run:
     is the time of the files, which comes from a node's.
     """
 
-    files: Snapshot | None
-    dumps: tuple[Snapshot, ...]
-    record: Snapshot | None
+    files: ResticSnapshot | None
+    dumps: tuple[ResticSnapshot, ...]
+    record: ResticSnapshot | None
     uid: str
     at: float
     future: bool = False
 
-    def tag(self, name: str) -> str:
+    def tag_value(self, name: str) -> str:
         """Return the value of a tag of the run, such as its `claim`."""
-        return next((each.tag(name) for each in (self.record, *self.data) if each), "")
+        return next(
+            (each.tag_value(name) for each in (self.record, *self.restorable_snapshots) if each), ""
+        )
 
     @property
-    def others(self) -> list[str]:
+    def companion_claims(self) -> list[str]:
         """The names of the claims that were copied in the same stop."""
         tags = self.files.tags if self.files else ()
         return [tag.removeprefix("with=") for tag in tags if tag.startswith("with=")]
 
     @property
-    def data(self) -> tuple[Snapshot, ...]:
+    def restorable_snapshots(self) -> tuple[ResticSnapshot, ...]:
         """The backup's restorable snapshots: its dumps, and its files if it has any."""
         return self.dumps if self.files is None else (*self.dumps, self.files)
 
@@ -104,86 +106,101 @@ class Retention:
     monthly: int = 6
 
 
-_Dated = TypeVar("_Dated", bound=Run | Snapshot)
+_Dated = TypeVar("_Dated", bound=BackupRun | ResticSnapshot)
 
 
-def by_time(snapshots: Iterable[Snapshot], now: float) -> list[Snapshot]:
+def sort_by_time(snapshots: Iterable[ResticSnapshot], now: float) -> list[ResticSnapshot]:
     """Sort snapshots, the oldest first; those from the future come before all others."""
     return sorted(snapshots, key=lambda each: (not each.is_future(now), each.at))
 
 
-def runs(snapshots: Iterable[Snapshot], now: float) -> list[Run]:
+def group_into_runs(snapshots: Iterable[ResticSnapshot], now: float) -> list[BackupRun]:
     """Group restic snapshots into backup runs by their tags, the oldest run first.
 
     Snapshots without a `run` tag, which a user has added, are left out.
     """
     groups = defaultdict(list)
     for snapshot in sorted(snapshots, key=lambda each: each.at):
-        if snapshot.tag("run"):
-            groups[snapshot.tag("uid"), snapshot.tag("run")].append(snapshot)
+        if snapshot.tag_value("run"):
+            groups[snapshot.tag_value("uid"), snapshot.tag_value("run")].append(snapshot)
     found = []
     for (uid, _), group in groups.items():
-        copies = [each for each in group if each.tag("kind") == "files"]
-        files = max(reversed(copies), key=lambda each: each.tag("copy") == "stopped", default=None)
-        dumps = tuple(each for each in group if each.tag("kind") == "dump")
-        record = next((each for each in group if each.tag("kind") == "record"), None)
-        dated = by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]
-        found.append(Run(files, dumps, record, uid, dated.at, dated.is_future(now)))
+        copies = [each for each in group if each.tag_value("kind") == "files"]
+        files = max(
+            reversed(copies), key=lambda each: each.tag_value("copy") == "stopped", default=None
+        )
+        dumps = tuple(each for each in group if each.tag_value("kind") == "dump")
+        record = next((each for each in group if each.tag_value("kind") == "record"), None)
+        dated = (
+            sort_by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]
+        )
+        found.append(BackupRun(files, dumps, record, uid, dated.at, dated.is_future(now)))
     return sorted(found, key=lambda run: (not run.future, run.at))
 
 
-def listed(snapshots: Iterable[Snapshot], now: float) -> list[Listed]:
+def snapshot_status_entries(snapshots: Iterable[ResticSnapshot], now: float) -> list[Listed]:
     """Return the restorable snapshots as entries for a BackupTask's status, oldest first."""
     found = []
-    for run in runs(snapshots, now):
-        for each in run.data:
+    for run in group_into_runs(snapshots, now):
+        for each in run.restorable_snapshots:
             dump = each is not run.files
-            dumped = run.tag("dump-bytes") if len(run.dumps) == 1 else ""
+            dumped = run.tag_value("dump-bytes") if len(run.dumps) == 1 else ""
             entry = Listed(
                 id=each.id[:8],
                 time=format_time(run.at),
-                claim=each.tag("claim"),
+                claim=each.tag_value("claim"),
                 uid=run.uid,
                 dump=dump,
-                content=each.tag("copy") or "".join(each.paths).lstrip("/"),
+                content=each.tag_value("copy") or "".join(each.paths).lstrip("/"),
                 complete=run.record is not None,
-                files=1 if dump else number_of(run.tag("files")),
-                bytes=number_of(dumped if dump else run.tag("bytes")),
+                files=1 if dump else number_of(run.tag_value("files")),
+                bytes=number_of(dumped if dump else run.tag_value("bytes")),
                 future=run.future,
             )
             found.append(entry)
     return found
 
 
-def expired(snapshots: Sequence[Snapshot], retention: Retention, now: float) -> list[str]:
+def expired_snapshot_ids(
+    snapshots: Sequence[ResticSnapshot], retention: Retention, now: float
+) -> list[str]:
     """Return the ids of the restic snapshots that `retention` no longer keeps.
 
     Only days with a run count, so a claim that is no longer saved keeps its backups. Complete runs
     with files are counted apart from all others and from those of the future, and none of those can
     push one out. An incomplete run goes as soon as a complete one is newer. A set stays as a whole.
     """
-    found, groups, complete = runs(snapshots, now), defaultdict(list), set()
+    found, groups, complete = group_into_runs(snapshots, now), defaultdict(list), set()
     for run in reversed(found):
         if run.record is not None:
             complete.add(run.uid)
         elif run.uid in complete:
             continue
         groups[run.uid, run.record is None, run.files is None, run.future].append(run)
-    kept = [run for group in groups.values() for run in _kept(group, retention, now)]
-    sets = {run.tag("run") for run in kept if run.others}
-    kept += [run for run in found if run.others and run.tag("run") in sets]
-    ids = {each.id for run in kept for each in (*run.data, run.record) if each is not None}
-    return [each.id for each in snapshots if each.tag("run") and each.id not in ids]
+    kept = [run for group in groups.values() for run in _retained_backups(group, retention, now)]
+    sets = {run.tag_value("run") for run in kept if run.companion_claims}
+    kept += [run for run in found if run.companion_claims and run.tag_value("run") in sets]
+    ids = {
+        each.id
+        for run in kept
+        for each in (*run.restorable_snapshots, run.record)
+        if each is not None
+    }
+    return [each.id for each in snapshots if each.tag_value("run") and each.id not in ids]
 
 
-def expired_archives(snapshots: Sequence[Snapshot], retention: Retention, now: float) -> list[str]:
+def expired_archives(
+    snapshots: Sequence[ResticSnapshot], retention: Retention, now: float
+) -> list[str]:
     """Return the ids of the masters' archives that `retention` no longer keeps."""
     ours = [each for each in snapshots if each.hostname == "wherry" and not each.is_future(now)]
-    kept = {each.id for each in _kept(by_time(ours, now)[::-1], retention, now)}
+    kept = {each.id for each in _retained_backups(sort_by_time(ours, now)[::-1], retention, now)}
     return [each.id for each in ours if each.id not in kept]
 
 
-def _kept(newest_first: Sequence[_Dated], retention: Retention, now: float) -> list[_Dated]:
+def _retained_backups(
+    newest_first: Sequence[_Dated], retention: Retention, now: float
+) -> list[_Dated]:
     kept = [*newest_first[:1], *(run for run in newest_first if now - run.at < KEEP_ALL_S)]
     periods = {"%F": retention.daily, "%G-%V": retention.weekly, "%Y-%m": retention.monthly}
     for period, count in periods.items():

@@ -16,14 +16,21 @@ import msgspec
 import orjson
 
 from wherry.addons.backup import jobs, places, schedule
-from wherry.addons.backup.catalogue import listed
-from wherry.addons.backup.pods import Pods
+from wherry.addons.backup.catalogue import snapshot_status_entries
+from wherry.addons.backup.pods import BackupPodRunner
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
-from wherry.addons.backup.save import save
-from wherry.addons.backup.verify import verify
-from wherry.addons.backup.views import COMMAND, NO_API, Data, TaskError, World, users_of
-from wherry.addons.backup.work import Work
+from wherry.addons.backup.save import back_up_claim
+from wherry.addons.backup.verify import verify_backup
+from wherry.addons.backup.views import (
+    COMMAND,
+    NO_API,
+    BackupClusterView,
+    DataObject,
+    TaskError,
+    pods_by_claim,
+)
+from wherry.addons.backup.work import TaskAttempt
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
@@ -57,7 +64,7 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import patch_status
 from wherry.control.manager import run_controllers
-from wherry.process.addon import Master
+from wherry.process.addon import MasterContext
 
 log = logging.getLogger(__name__)
 _PERIOD_S: Final = 10.0
@@ -68,9 +75,9 @@ _REHEARSAL: Final = "this cluster is a rehearsal, and saves nothing"
 _NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup LOCATION FILE' (see 'wherry docs backup')"
 
 
-async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
+async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
     """Report backup problems, and run the backup controller while leader, until cancelled."""
-    report = Report(api, clock, rng, master)
+    report = BackupHealth(api, clock, rng, master)
     master.health.add_problem("backup-location", report.location_problem)
     master.health.add_problem("backup-claims", report.claims_problem)
     master.health.add_problem("backup-databases", report.databases_problem)
@@ -83,36 +90,41 @@ async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
         await master.elect(lambda: Controller(api, clock, rng, master, report).run())
 
 
-def _named(api: Api, rng: Random, kind: kinds.Kind, name: str) -> Informer[Data]:
-    return Informer(api, kind, Data, namespace=NAMESPACE, fields=f"metadata.name={name}", rng=rng)
+def _single_object_informer(
+    api: Api, rng: Random, kind: kinds.Kind, name: str
+) -> Informer[DataObject]:
+    return Informer(
+        api, kind, DataObject, namespace=NAMESPACE, fields=f"metadata.name={name}", rng=rng
+    )
 
 
-class Report:
+class BackupHealth:
     """The caches that every master keeps, and the problems that `wherry status` shows."""
 
-    def __init__(self, api: Api, clock: Clock, rng: Random, master: Master) -> None:
+    def __init__(self, api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
         self._clock = clock
         self._cache = master.directory / "restic-cache"
         self.claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
         self.secrets = {
-            n: _named(api, rng, kinds.SECRET, n) for n in (VOLUMES_SECRET, MASTERS_SECRET)
+            n: _single_object_informer(api, rng, kinds.SECRET, n)
+            for n in (VOLUMES_SECRET, MASTERS_SECRET)
         }
-        self.state = _named(api, rng, kinds.CONFIG_MAP, backup.STATE)
+        self.state = _single_object_informer(api, rng, kinds.CONFIG_MAP, backup.STATE)
         self.rehearses = (master.directory / MARKER).exists()
         """Whether this cluster is a copy of a living one, whose location it must not change."""
         self.pods: Mapping[str, Pod] = {}
         """The leader's cache of pods."""
 
-    def restic(self, secret: str) -> Restic:
+    def open_repository(self, secret: str) -> Restic:
         """Return the repository that a Secret describes, or raise `TaskError`."""
         found = self.secrets[secret].values()
         if not found:
             raise TaskError(_NO_REPOSITORY)
         return Restic({k: base64.b64decode(v) for k, v in found[0].data.items()}, self._cache)
 
-    def settings(self) -> schedule.Settings:
+    def read_schedule(self) -> schedule.BackupSchedule:
         """Return the schedule, or raise `TaskError`."""
-        return schedule.parse_settings(self.restic(VOLUMES_SECRET).data)
+        return schedule.parse_settings(self.open_repository(VOLUMES_SECRET).data)
 
     def location_problem(self) -> str | None:
         """Say why the backup location's settings prevent all backups; None if they are usable."""
@@ -120,7 +132,7 @@ class Report:
             return f"{_REHEARSAL}; 'wherry uninstall --purge' ends it"
         try:
             if self.secrets[VOLUMES_SECRET].synced.is_set():
-                self.settings()
+                self.read_schedule()
         except TaskError as error:
             return f"no volume is backed up: {error}"
         return None
@@ -130,7 +142,7 @@ class Report:
 
         It also names pods that have `k8up.io/backupcommand` but no claim to attach the dump to.
         """
-        said = self._findings(databases=False)
+        said = self._finding_lines(databases=False)
         said += [
             f"pod {pod.metadata.key} has {COMMAND} and no PVC, so the command is not run"
             for pod in self.pods.values()
@@ -140,9 +152,9 @@ class Report:
 
     def databases_problem(self) -> str | None:
         """Return a line for `wherry status` on databases that are copied while they run, or None."""
-        return ". ".join(self._findings(databases=True)) or None
+        return ". ".join(self._finding_lines(databases=True)) or None
 
-    def _findings(self, *, databases: bool) -> list[str]:
+    def _finding_lines(self, *, databases: bool) -> list[str]:
         return [
             f"PVC {key} {each.cause}"
             + ("" if each.reason == "NoRecentBackup" else f"; {each.remedy}")
@@ -153,10 +165,10 @@ class Report:
 
     def job_problem(self, job: jobs.Job) -> str | None:
         """Return a line for `wherry status` if the backup `job` failed or is overdue, or None."""
-        return jobs.problem(job, _data(self.state), self._clock.now()) or None
+        return jobs.job_status_line(job, _cached_data(self.state), self._clock.now()) or None
 
 
-def _data(informer: Informer[Data]) -> dict[str, str]:
+def _cached_data(informer: Informer[DataObject]) -> dict[str, str]:
     return next((each.data for each in informer.values()), {})
 
 
@@ -166,16 +178,18 @@ class Controller:
     name = "backup"
     indices = ()
 
-    def __init__(self, api: Api, clock: Clock, rng: Random, master: Master, report: Report) -> None:
+    def __init__(
+        self, api: Api, clock: Clock, rng: Random, master: MasterContext, report: BackupHealth
+    ) -> None:
         self._api, self._clock, self._rng = api, clock, rng
         self._master, self._report = master, report
-        self._state = _named(api, rng, kinds.CONFIG_MAP, backup.STATE)
+        self._state = _single_object_informer(api, rng, kinds.CONFIG_MAP, backup.STATE)
         self._claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
         self._volumes = Informer(api, kinds.PERSISTENT_VOLUME, PersistentVolume, rng=rng)
         self._nodes = Informer(api, kinds.NODE, Node, rng=rng)
         self._all_pods = Informer(api, kinds.POD, Pod, rng=rng)
         self._tasks = Informer(api, BACKUP_TASK, BackupTask, rng=rng)
-        secret = _named(api, rng, kinds.SECRET, VOLUMES_SECRET)
+        secret = _single_object_informer(api, rng, kinds.SECRET, VOLUMES_SECRET)
         self._waking: list[Informer[Any]] = [
             secret,
             self._state,
@@ -185,7 +199,7 @@ class Controller:
             self._tasks,
         ]
         self.sources = [Source(each.kind, lambda *_: ("backups",)) for each in self._waking]
-        self._pods = Pods(api, clock, self._all_pods, self._nodes)
+        self._pods = BackupPodRunner(api, clock, self._all_pods, self._nodes)
         self._job_lock = asyncio.Lock()
         self._repository = ""
 
@@ -207,9 +221,9 @@ class Controller:
         finally:
             self._report.pods = {}
 
-    def _world(self) -> World:
-        users = users_of(self._all_pods.values())
-        return World(
+    def _cluster_snapshot(self) -> BackupClusterView:
+        users = pods_by_claim(self._all_pods.values())
+        return BackupClusterView(
             self._claims.items, self._volumes.items, self._nodes.items, users, self._tasks.items
         )
 
@@ -217,57 +231,64 @@ class Controller:
         """Create, start and cancel tasks and jobs, and update the claims' annotations."""
         if not env.current:  # a task that has just ended would begin again
             return Result(again_s=_PAUSE_S)
-        world, now = self._world(), env.now
+        world, now = self._cluster_snapshot(), env.now
         unfinished = {task.metadata.uid: task for task in world.tasks.values() if not task.ended}
         job = next((name for name in jobs.JOBS if name in env.running), "")
         blocked = jobs.BLOCKS.get(job, ())
         actions: list[Action] = [Cancel(uid) for uid in env.running - {job, *unfinished}]
         if "Restore" in blocked and any(t.spec.action == "Restore" for t in unfinished.values()):
             actions.append(Cancel(job))
-        for task, why in places.assign(world, env.running, blocked):
+        for task, why in places.schedule_tasks(world, env.running, blocked):
             if not why:
-                actions.append(Run(task.metadata.uid, partial(self._do, task)))
+                actions.append(Run(task.metadata.uid, partial(self._run_task, task)))
             elif why != task.status.message:
                 actions.append(patch_status(BACKUP_TASK, task.metadata, {"message": why}))
         actions += (
-            *self._pods.sweep(),
-            *schedule.upkeep(world, now),
-            *schedule.refills(world, now),
+            *self._pods.delete_orphaned_pods(),
+            *schedule.housekeeping_actions(world, now),
+            *schedule.restore_lost_volumes(world, now),
         )
         if not self._report.rehearses:
             with contextlib.suppress(TaskError):  # `location_problem` tells
-                if self._has_moved():  # they begin again, or they would count for the new location
+                if (
+                    self._has_repository_changed()
+                ):  # they begin again, or they would count for the new location
                     saving = (uid for uid, t in unfinished.items() if t.spec.action == "Backup")
                     actions += map(Cancel, env.running & {job, *saving})
-                actions += self._scheduled(world, now, job_runs=bool(job))
+                actions += self._nightly_actions(world, now, job_runs=bool(job))
         return Result(actions, 1 if unfinished else _PERIOD_S, _PAUSE_S, independent=True)
 
-    def _has_moved(self) -> bool:
-        before, self._repository = self._repository, self._report.restic(VOLUMES_SECRET).repository
+    def _has_repository_changed(self) -> bool:
+        before, self._repository = (
+            self._repository,
+            self._report.open_repository(VOLUMES_SECRET).repository,
+        )
         return before != self._repository
 
-    def _scheduled(self, world: World, now: float, *, job_runs: bool) -> list[Action]:
+    def _nightly_actions(
+        self, world: BackupClusterView, now: float, *, job_runs: bool
+    ) -> list[Action]:
         """Return the night's work, in its order: backups, the jobs, and last a verification."""
-        settings = self._report.settings()
-        night = settings.night(now)
-        actions: list[Action] = [*schedule.nightly(world, night, now)]
+        settings = self._report.read_schedule()
+        night = settings.last_nightly_time(now)
+        actions: list[Action] = [*schedule.nightly_backup_tasks(world, night, now)]
         copying = any(not t.ended and t.spec.action != "List" for t in world.tasks.values())
-        busy = bool(actions or copying or self._pods.ours())
+        busy = bool(actions or copying or self._pods.unfinished_pods())
         if job_runs:
             return actions
-        if due := jobs.due(world, _data(self._state), night, now, busy=busy):
-            actions.append(Run(due[0], partial(self._job, due[0])))
+        if due := jobs.due_jobs(world, _cached_data(self._state), night, now, busy=busy):
+            actions.append(Run(due[0], partial(self._job_result, due[0])))
         elif settings.verify and not busy:
-            actions += schedule.verifications(world, night, now)
+            actions += schedule.verification_tasks(world, night, now)
         return actions
 
-    async def _do(self, task: BackupTask) -> Result:
+    async def _run_task(self, task: BackupTask) -> Result:
         """Run a BackupTask, and return its final status. Without an API server it begins again."""
         meta, status = task.metadata, {"phase": "Failed"}
         after: list[Action] = []
         warnings: list[str] = []
         try:
-            status = {"phase": "Succeeded", **await self._try(task, after, warnings)}
+            status = {"phase": "Succeeded", **await self._attempt_task(task, after, warnings)}
         except NO_API:
             raise
         except WherryError as error:
@@ -281,39 +302,43 @@ class Controller:
         after.append(Patch(BACKUP_TASK, meta.namespace, meta.name, body, "status", meta.uid))
         return Result(after, again_s=0)
 
-    async def _try(
+    async def _attempt_task(
         self, task: BackupTask, after: list[Action], warnings: list[str]
     ) -> dict[str, Any]:
-        work = Work(
+        work = TaskAttempt(
             api=self._api,
             rest=self._master.rest,
             clock=self._clock,
-            restic=self._report.restic(VOLUMES_SECRET),
+            restic=self._report.open_repository(VOLUMES_SECRET),
             pods=self._pods,
-            world=self._world,
+            world=self._cluster_snapshot,
             task=task,
             warnings=warnings,
             id=f"{task.metadata.uid[:8]}{self._rng.getrandbits(16):04x}",
         )
         claim = task.spec.claim
         if task.spec.action == "List":
-            found = listed(
-                await work.snapshots(*([f"claim={claim}"] if claim else [])), self._clock.now()
+            found = snapshot_status_entries(
+                await work.list_snapshots(*([f"claim={claim}"] if claim else [])), self._clock.now()
             )
             return {"message": "", "snapshots": msgspec.to_builtins(found[-_MAX_LISTED:])}
         if task.spec.action == "Restore":
             return {"message": await restore(work)}
         if task.spec.action == "Verify":
-            return {"message": await verify(work)}
+            return {"message": await verify_backup(work)}
         if self._report.rehearses:
             raise TaskError(_REHEARSAL)
-        return {"message": await (save(work) if claim else self._save_all(work, after))}
+        return {
+            "message": await (
+                back_up_claim(work) if claim else self._back_up_everything(work, after)
+            )
+        }
 
-    async def _save_all(self, work: Work, after: list[Action]) -> str:
+    async def _back_up_everything(self, work: TaskAttempt, after: list[Action]) -> str:
         if work.namespace != NAMESPACE:
             raise TaskError(f"only a task in {NAMESPACE} saves everything: name a PVC")
-        keys, failed, world = [], [], self._world()
-        claims = world.to_save()
+        keys, failed, world = [], [], self._cluster_snapshot()
+        claims = world.claims_to_back_up()
         for claim in world.one_of_each_set(claims):
             meta = claim.metadata
             name = f"all-{work.id[:8]}-{meta.uid[:8]}"
@@ -325,7 +350,7 @@ class Controller:
             except ForbiddenError as error:  # such as a quota
                 failed.append(f"PVC {meta.key}: {error}")
         for number, (namespace, name) in enumerate(keys, 1):
-            await work.tell(f"waiting for task {number} of {len(keys)}")
+            await work.report_progress(f"waiting for task {number} of {len(keys)}")
             while True:
                 raw = await self._api.get(BACKUP_TASK, name, namespace)
                 if (task := msgspec.json.decode(raw, type=BackupTask)).ended:
@@ -334,7 +359,7 @@ class Controller:
             work.warnings += task.status.warnings
             if task.status.phase == "Failed":
                 failed.append(f"PVC {namespace}/{task.spec.claim}: {task.status.message}")
-        await work.tell("saving the masters' archive")
+        await work.report_progress("saving the masters' archive")
         failure, record = await self._run_job("archive")
         after.append(record)
         if failure:
@@ -343,7 +368,7 @@ class Controller:
             raise TaskError(". ".join(failed))
         return f"saved {len(claims)} PVC(s) and the masters' archive"
 
-    async def _job(self, job: jobs.Job) -> Result:
+    async def _job_result(self, job: jobs.Job) -> Result:
         return Result([(await self._run_job(job))[1]], again_s=0)
 
     async def _run_job(self, job: jobs.Job) -> tuple[str, Apply]:
@@ -351,17 +376,23 @@ class Controller:
         async with self._job_lock:
             begun, failure = self._clock.now(), ""
             try:
-                volumes, masters = map(self._report.restic, (VOLUMES_SECRET, MASTERS_SECRET))
+                volumes, masters = map(
+                    self._report.open_repository, (VOLUMES_SECRET, MASTERS_SECRET)
+                )
                 if job == "archive":
                     await masters.run("unlock", deadline_s=LIST_S)
                     await jobs.save_archive(masters, self._master)
                 elif job == "prune":
-                    await jobs.prune(volumes, masters, self._report.settings().retention, begun)
+                    await jobs.prune_repositories(
+                        volumes, masters, self._report.read_schedule().retention, begun
+                    )
                 else:
-                    await jobs.check(volumes, masters, begun)
+                    await jobs.check_repositories(volumes, masters, begun)
             except (WherryError, OSError, ValueError) as error:
                 log.warning("%s: %s", jobs.JOBS[job], error)
                 failure = str(error)
-        data = jobs.recorded(job, _data(self._state), failure, begun, self._clock.now())
+        data = jobs.record_job_outcome(
+            job, _cached_data(self._state), failure, begun, self._clock.now()
+        )
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": backup.STATE}}
         return failure, Apply(kinds.CONFIG_MAP, NAMESPACE, backup.STATE, body | {"data": data})

@@ -8,15 +8,15 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Final
 
-from wherry.addons.backup.views import World
+from wherry.addons.backup.views import BackupClusterView
 from wherry.api.volumes.backup import BackupTask
 
 AT_ONCE: Final = {"Backup": 3, "Restore": 5, "List": 3, "Verify": 2}
 """Tasks that run at the same time, by action; one namespace gets one place less."""
 
 
-def assign(
-    world: World, running: Collection[str], blocked: Collection[str]
+def schedule_tasks(
+    world: BackupClusterView, running: Collection[str], blocked: Collection[str]
 ) -> Iterator[tuple[BackupTask, str]]:
     """Yield each task that has not begun, with why it waits; "" means that it starts now.
 
@@ -27,9 +27,9 @@ def assign(
     """
     taken: Counter[tuple[str, str]] = Counter()
     busy: set[tuple[str, str, str]] = set()
-    for task in _in_turn(world, running):
+    for task in _tasks_in_fair_order(world, running):
         action, namespace = task.spec.action, task.metadata.namespace
-        needs, places, why = _claims(world, task), AT_ONCE[action], ""
+        needs, places, why = _exclusive_claims(world, task), AT_ONCE[action], ""
         takes_place = bool(task.spec.claim) or action == "List"
         if task.metadata.uid not in running:
             if action in blocked:
@@ -46,28 +46,28 @@ def assign(
             taken.update([(action, namespace), (action, "")] if takes_place else [])
 
 
-def _in_turn(world: World, running: Collection[str]) -> list[BackupTask]:
+def _tasks_in_fair_order(world: BackupClusterView, running: Collection[str]) -> list[BackupTask]:
     """Return the unfinished tasks: running ones, restores, and then each namespace's next in turn."""
 
-    def age(task: BackupTask) -> tuple[bool, bool, str, str]:
+    def priority_key(task: BackupTask) -> tuple[bool, bool, str, str]:
         meta = task.metadata
         created = meta.creation_timestamp or ""
         return meta.uid not in running, task.spec.action != "Restore", created, meta.name
 
-    tasks = sorted((each for each in world.tasks.values() if not each.ended), key=age)
+    tasks = sorted((each for each in world.tasks.values() if not each.ended), key=priority_key)
     counts: Counter[tuple[str, str]] = Counter()
     turn = {}
     for task in tasks:
         counts[queue := (task.spec.action, task.metadata.namespace)] += 1
         turn[task.metadata.uid] = counts[queue]
-    return sorted(tasks, key=lambda task: (age(task)[:2], turn[task.metadata.uid]))
+    return sorted(tasks, key=lambda task: (priority_key(task)[:2], turn[task.metadata.uid]))
 
 
-def _claims(world: World, task: BackupTask) -> set[tuple[str, str, str]]:
+def _exclusive_claims(world: BackupClusterView, task: BackupTask) -> set[tuple[str, str, str]]:
     """Return what a task needs for itself, as (namespace, claim, use)."""
     namespace, names = task.metadata.namespace, [task.spec.claim]
     if task.spec.action in ("List", "Verify"):
         return {(namespace, task.spec.claim, task.spec.action)}
     if claim := world.claims.get(f"{namespace}/{task.spec.claim}"):
-        names += world.companions(claim)
+        names += world.companion_claims(claim)
     return {(namespace, name, "files") for name in names}

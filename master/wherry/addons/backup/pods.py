@@ -1,6 +1,6 @@
 """Runs the pods that back up or restore a volume's directory, with the script `copy.sh`.
 
-A pod lives as long as a call of `run` waits for it. `sweep` deletes all others, so that those of a
+A pod lives as long as a call of `run` waits for it. `delete_orphaned_pods` deletes all others, so that those of a
 dead leader or of a cancelled task end in the same way as those that are done.
 """
 
@@ -14,8 +14,8 @@ from typing import Any, Final, Literal
 import msgspec
 import orjson
 
-from wherry.addons.backup.restic import FILES, Restic, brief, options
-from wherry.addons.backup.views import TaskError, is_ready
+from wherry.addons.backup.restic import FILES, Restic, repository_flags, summarize_output
+from wherry.addons.backup.views import TaskError, is_node_ready
 from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import EVENT, POD, POD_TEMPLATE
@@ -37,7 +37,7 @@ _FILES_AT: Final = "/etc/backup"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class CopyStep:
     """The inputs of one backup pod: its script's `variables`, and the `path` mounted at /data."""
 
     claim_uid: str
@@ -46,7 +46,7 @@ class Step:
     variables: Mapping[str, str]
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class ScriptReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """What the script has found and done.
 
     Attributes:
@@ -74,24 +74,26 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class PodOutcome:
     """How a backup pod ended: the exit code, the end of its errors, and the script's report."""
 
     code: int
     said: str
-    report: Report = Report()  # noqa: RUF009 - it is frozen
+    report: ScriptReport = ScriptReport()  # noqa: RUF009 - it is frozen
 
 
-def parse_outcome(code: int, message: str) -> Outcome:
+def parse_outcome(code: int, message: str) -> PodOutcome:
     """Parse a container's termination message; without a report, the step has failed."""
     try:
-        report = msgspec.json.decode(message, type=Report)
+        report = msgspec.json.decode(message, type=ScriptReport)
     except msgspec.MsgspecError:
-        return Outcome(code or 1, brief(message) or "the pod wrote no report")
-    return Outcome(code, brief(report.error), report)
+        return PodOutcome(code or 1, summarize_output(message) or "the pod wrote no report")
+    return PodOutcome(code, summarize_output(report.error), report)
 
 
-def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -> dict[str, Any]:
+def render_pod(
+    template: Mapping[str, Any], name: str, step: CopyStep, restic: Restic
+) -> dict[str, Any]:
     """Build the manifest of the backup or restore pod for `step` from the pod `template`.
 
     The volume's user can replace a directory by a link while the pod works in it. So the step that
@@ -103,25 +105,29 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
         restic = Restic({})
     (container,) = spec["containers"]
     container["command"] = ["sh", "-c", _SCRIPT, "copy"]
-    container["args"] = options(restic.repository, restic.data, lambda n: f"{_FILES_AT}/{n}")
+    container["args"] = repository_flags(
+        restic.repository, restic.data, lambda n: f"{_FILES_AT}/{n}"
+    )
     container["env"] = [{"name": key, "value": value} for key, value in step.variables.items()] + [
         {"name": key, "valueFrom": {"secretKeyRef": {"name": VOLUMES_SECRET, "key": key}}}
         for key in restic.environment
         if key != "RESTIC_PASSWORD"
     ]
 
-    def mount(volume: str, path: str, source: dict[str, Any], *, read_only: bool = False) -> None:
+    def add_volume_mount(
+        volume: str, path: str, source: dict[str, Any], *, read_only: bool = False
+    ) -> None:
         spec["volumes"].append({"name": volume, **source})
         container["volumeMounts"].append({"name": volume, "mountPath": path, "readOnly": read_only})
 
     data = {"path": step.path, "type": "Directory" if reading else "DirectoryOrCreate"}
-    mount("data", "/data", {"hostPath": data}, read_only=reading)
+    add_volume_mount("data", "/data", {"hostPath": data}, read_only=reading)
     if items := [{"key": key, "path": key} for key in FILES if key in restic.data]:
         secret = {"secretName": VOLUMES_SECRET, "items": items, "defaultMode": 0o400}
-        mount("files", _FILES_AT, {"secret": secret})
+        add_volume_mount("files", _FILES_AT, {"secret": secret})
     if restic.repository.startswith("/"):
         share = {"path": restic.repository, "type": "Directory"}
-        mount("share", "/repository", {"hostPath": share}, read_only=not saving)
+        add_volume_mount("share", "/repository", {"hostPath": share}, read_only=not saving)
         container["args"].append("--repo=/repository")
     host = hashlib.sha256(f"{step.claim_uid} {step.node}".encode()).hexdigest()[:12]
     return {
@@ -130,7 +136,7 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
     }
 
 
-class Pods:
+class BackupPodRunner:
     """Runs and cleans up the backup pods; `pods` is an informer of all the cluster's pods."""
 
     def __init__(self, api: Api, clock: Clock, pods: Informer[Pod], nodes: Informer[Node]) -> None:
@@ -140,51 +146,53 @@ class Pods:
         self._nodes = nodes
         self._awaited: set[str] = set()
 
-    def ours(self) -> list[Pod]:
+    def unfinished_pods(self) -> list[Pod]:
         """Return the backup pods that have not finished."""
-        return [pod for pod in self._all() if not pod.finished]
+        return [pod for pod in self._all_backup_pods() if not pod.finished]
 
-    def _all(self) -> list[Pod]:
+    def _all_backup_pods(self) -> list[Pod]:
         metas = ((pod, pod.metadata) for pod in self._pods.values())
         return [
             pod for pod, meta in metas if POD_LABEL in meta.labels and meta.namespace == NAMESPACE
         ]
 
-    def sweep(self) -> Iterator[Delete]:
+    def delete_orphaned_pods(self) -> Iterator[Delete]:
         """Delete the backup pods that no task waits for; on a dead node, without a grace period."""
-        for pod in self._all():
-            meta, alive = pod.metadata, is_ready(self._nodes.get(pod.spec.node_name))
+        for pod in self._all_backup_pods():
+            meta, alive = pod.metadata, is_node_ready(self._nodes.get(pod.spec.node_name))
             if meta.name not in self._awaited and not (alive and meta.deleting):
                 yield Delete(POD, NAMESPACE, meta.name, meta.uid, None if alive else 0)
 
     async def run(
-        self, name: str, step: Step, restic: Restic, meanwhile: Callable[[], Awaitable[None]]
-    ) -> Outcome:
+        self, name: str, step: CopyStep, restic: Restic, meanwhile: Callable[[], Awaitable[None]]
+    ) -> PodOutcome:
         """Run a backup pod until it ends, and call `meanwhile` every few seconds.
 
         Raises:
             TaskError: the pod does not start, or is lost.
         """
-        while any(pod.metadata.labels[POD_LABEL] == step.claim_uid for pod in self.ours()):
+        while any(
+            pod.metadata.labels[POD_LABEL] == step.claim_uid for pod in self.unfinished_pods()
+        ):
             await meanwhile()
             await asyncio.sleep(1)
         self._check_node(step.node)
         template = orjson.loads(await self._api.get(POD_TEMPLATE, "wherry-backup", NAMESPACE))
-        body = orjson.dumps(render(template["template"], name, step, restic))
+        body = orjson.dumps(render_pod(template["template"], name, step, restic))
         self._awaited.add(name)
         try:
             await self._api.create(POD, body, NAMESPACE)
-            return await self._wait(name, step, meanwhile)
+            return await self._wait_for_outcome(name, step, meanwhile)
         finally:
             self._awaited.discard(name)
 
     def _check_node(self, name: str) -> None:
-        if not is_ready(node := self._nodes.get(name)):
+        if not is_node_ready(node := self._nodes.get(name)):
             raise TaskError(f"node {name} {'is not Ready' if node else 'does not exist'}")
 
-    async def _wait(
-        self, name: str, step: Step, meanwhile: Callable[[], Awaitable[None]]
-    ) -> Outcome:
+    async def _wait_for_outcome(
+        self, name: str, step: CopyStep, meanwhile: Callable[[], Awaitable[None]]
+    ) -> PodOutcome:
         begun = looked = self._clock.monotonic()
         while (pod := self._pods.get(f"{NAMESPACE}/{name}")) is None or not pod.finished:
             await asyncio.sleep(_POLL_S)
@@ -199,7 +207,7 @@ class Pods:
                 except NotFoundError:
                     raise TaskError(f"pod {NAMESPACE}/{name} was deleted") from None
             elif pod.status.phase == "Pending":
-                warning = await self._warning(pod)
+                warning = await self._last_warning_event(pod)
                 if "hostPath type check" in warning or now - begun > _START_S:
                     raise TaskError(f"the copy does not start on node {step.node}: {warning}")
         ended = next((each.state.terminated for each in pod.status.container_statuses), None)
@@ -207,7 +215,7 @@ class Pods:
             raise TaskError(f"the copy on node {step.node} has not run: {pod.status.message}")
         return parse_outcome(ended.get("exitCode", 0), ended.get("message", ""))
 
-    async def _warning(self, pod: Pod) -> str:
+    async def _last_warning_event(self, pod: Pod) -> str:
         fields = f"involvedObject.uid={pod.metadata.uid},type=Warning"
         events = map(orjson.loads, (await self._api.list(EVENT, NAMESPACE, fields=fields)).items)
         said = ((each.get("lastTimestamp") or "", each.get("message", "")) for each in events)

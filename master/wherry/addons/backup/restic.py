@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from wherry.addons.backup.catalogue import Snapshot
+from wherry.addons.backup.catalogue import ResticSnapshot
 from wherry.api.errors import WherryError
 
 FILES: Final = ("ca.crt", "ssh-key", "known_hosts")
@@ -35,7 +35,9 @@ class ResticError(WherryError):
     """restic is missing or has failed; the message quotes restic's error output."""
 
 
-def options(repository: str, keys: Collection[str], path: Callable[[str], str]) -> list[str]:
+def repository_flags(
+    repository: str, keys: Collection[str], path: Callable[[str], str]
+) -> list[str]:
     """Return restic's flags for a CA certificate and SSH files, if the Secret has those `keys`.
 
     `path` maps a key of the Secret to the file that holds its value.
@@ -55,7 +57,7 @@ def options(repository: str, keys: Collection[str], path: Callable[[str], str]) 
     return flags
 
 
-def brief(output: str) -> str:
+def summarize_output(output: str) -> str:
     """Return the end of restic's `output` as one line, without the credentials in URLs.
 
     The users of a namespace can read the result.
@@ -79,12 +81,12 @@ class Restic:
         }
         self.repository = self.environment.get("RESTIC_REPOSITORY", "")
 
-    async def snapshots(self, *tags: str) -> list[Snapshot]:
+    async def list_snapshots(self, *tags: str) -> list[ResticSnapshot]:
         """List the snapshots that have all these tags."""
         chosen = [f"--tag={','.join(tags)}"] if tags else []
         raw = await self.run("snapshots", "--no-lock", "--json", *chosen, deadline_s=LIST_S)
         try:
-            return msgspec.json.decode(raw, type=list[Snapshot] | None) or []
+            return msgspec.json.decode(raw, type=list[ResticSnapshot] | None) or []
         except msgspec.MsgspecError as error:
             raise ResticError(f"restic's list of snapshots cannot be read: {error}") from error
 
@@ -111,7 +113,7 @@ class Restic:
             for name, file in files.items():
                 file.write(self.data.get(name, b""))
                 file.flush()
-            flags = options(
+            flags = repository_flags(
                 self.repository, self.data, lambda n: f"/proc/{os.getpid()}/fd/{files[n].fileno()}"
             )
             flags.append(f"--cache-dir={self._cache}" if self._cache else "--no-cache")
@@ -127,21 +129,21 @@ class Restic:
             try:
                 async with asyncio.timeout(deadline_s):
                     if stdin is not None and process.stdin is not None:
-                        await _feed(process.stdin, stdin)
+                        await _write_stdin(process.stdin, stdin)
                     while process.poll() is None:  # noqa: ASYNC110
                         await asyncio.sleep(_POLL_S)
             except TimeoutError:
-                said = brief(_read(err).decode(errors="replace"))
+                said = summarize_output(_read_from_start(err).decode(errors="replace"))
                 raise ResticError(f"the repository does not answer in time: {said}") from None
             finally:
-                await _end(process)
+                await _stop_process(process)
             if process.returncode:
-                said = brief(_read(err).decode(errors="replace"))
+                said = summarize_output(_read_from_start(err).decode(errors="replace"))
                 raise ResticError(f"restic {arguments[0]}: {said or process.returncode}")
-            return _read(out)
+            return _read_from_start(out)
 
 
-async def _feed(pipe: IO[bytes], pieces: AsyncIterable[bytes]) -> None:
+async def _write_stdin(pipe: IO[bytes], pieces: AsyncIterable[bytes]) -> None:
     with contextlib.suppress(BrokenPipeError):  # restic's exit code tells why
         async for piece in pieces:
             rest = memoryview(piece)
@@ -150,7 +152,7 @@ async def _feed(pipe: IO[bytes], pieces: AsyncIterable[bytes]) -> None:
         pipe.close()
 
 
-async def _end(process: subprocess.Popen[bytes]) -> None:
+async def _stop_process(process: subprocess.Popen[bytes]) -> None:
     """Stop restic with SIGINT, so that it removes its repository lock, and then kill it.
 
     Its standard input is closed only afterwards, or restic would save the partial data.
@@ -167,6 +169,6 @@ async def _end(process: subprocess.Popen[bytes]) -> None:
             process.stdin.close()
 
 
-def _read(file: IO[bytes]) -> bytes:
+def _read_from_start(file: IO[bytes]) -> bytes:
     file.seek(0)
     return file.read()

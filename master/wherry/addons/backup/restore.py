@@ -20,11 +20,16 @@ from typing import Final
 
 import orjson
 
-from wherry.addons.backup.catalogue import Run, Snapshot
-from wherry.addons.backup.pods import DAMAGED, Report
-from wherry.addons.backup.save import RECORD, manifest
-from wherry.addons.backup.views import TaskError, World, is_ready, uncovered
-from wherry.addons.backup.work import Work
+from wherry.addons.backup.catalogue import BackupRun, ResticSnapshot
+from wherry.addons.backup.pods import DAMAGED, ScriptReport
+from wherry.addons.backup.save import RECORD, claim_manifest
+from wherry.addons.backup.views import (
+    BackupClusterView,
+    TaskError,
+    is_node_ready,
+    why_not_backed_up,
+)
+from wherry.addons.backup.work import TaskAttempt
 from wherry.api import local_path
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
@@ -38,17 +43,17 @@ _BIND_S: Final = 90.0
 _decode = Decoder(PersistentVolume)
 
 
-def choose_node(world: World, volume: PersistentVolume | None, asked: str) -> str:
+def choose_node(world: BackupClusterView, volume: PersistentVolume | None, asked: str) -> str:
     """Choose the node to restore a volume on: `asked`, else the volume's own, else any.
 
     The node must be Ready and able to mount the volume, or `TaskError` is raised.
     """
-    home = world.node(volume) if volume else ""
+    home = world.node_with_files(volume) if volume else ""
     if volume is None or local_path.owner(volume.metadata.annotations):
         able = [n for n, v in world.nodes.items() if local_path.DIRECTORY in v.metadata.annotations]
     else:
-        able = world.reaching(volume)
-    ready = sorted(name for name in able if is_ready(world.nodes[name]))
+        able = world.nodes_matching_affinity(volume)
+    ready = sorted(name for name in able if is_node_ready(world.nodes[name]))
     free = [
         n for n in ready if not (world.nodes[n].spec.taints or world.nodes[n].spec.unschedulable)
     ]
@@ -60,79 +65,86 @@ def choose_node(world: World, volume: PersistentVolume | None, asked: str) -> st
     )
 
 
-def damage_text(report: Report) -> str:
+def describe_damaged_files(report: ScriptReport) -> str:
     """Name the files that a restore could not get."""
     more = report.damaged_files - len(report.damaged)
     names = ", ".join(report.damaged) + (f" and {more} more" if more else "")
     return f"{report.damaged_files} file(s) cannot be read from the backup: {names}"
 
 
-async def restore(work: Work) -> str:
+async def restore(work: TaskAttempt) -> str:
     """Restore the claim of a BackupTask, and return the task's final status message."""
     spec = work.task.spec
-    await work.tell("reading the repository")
-    claim = await _read(work, spec.claim)
+    await work.report_progress("reading the repository")
+    claim = await _read_claim_if_exists(work, spec.claim)
     if spec.empty:
-        return await _start_empty(work, claim)
-    run, snapshot = await _choose(work, claim)
+        return await _give_empty_directory(work, claim)
+    run, snapshot = await _choose_backup(work, claim)
     wanted = [(spec.claim, claim, run, snapshot)]
-    for name, other in (await _others(work, claim, run, snapshot)).items():
-        if other.files and ((found := await _read(work, name)) or not spec.if_missing):
+    for name, other in (await _companion_runs(work, claim, run, snapshot)).items():
+        if other.files and (
+            (found := await _read_claim_if_exists(work, name)) or not spec.if_missing
+        ):
             wanted.append((name, found, other, other.files))
     async with contextlib.AsyncExitStack() as stack:
-        copies: list[_Copy] = []
+        copies: list[_VolumeRestore] = []
         # A claim that has to be made follows the others to their node.
         for name, one, its_run, source in sorted(wanted, key=lambda each: each[1] is None):
             asked = copies[0].node if copies else spec.node
-            copies.append(await _prepare(work, stack, name, one, its_run, source, asked))
-        await _perform(work, copies)
+            copies.append(await _prepare_claim(work, stack, name, one, its_run, source, asked))
+        await _restore_copies(work, copies)
     for copy in copies:
-        await _answer_node(work, copy.volume)
+        await _answer_missing_volume(work, copy.volume)
     if run.future:
         work.warnings.append("that backup's date is in the future: check this cluster's clocks")
-    return "; ".join(copy.told(format_time(run.at)) for copy in copies)
+    return "; ".join(copy.result_message(format_time(run.at)) for copy in copies)
 
 
-async def _read(work: Work, name: str) -> PersistentVolumeClaim | None:
+async def _read_claim_if_exists(work: TaskAttempt, name: str) -> PersistentVolumeClaim | None:
     try:
         claim = await read_claim(work.api, work.namespace, name)
     except NotFoundError:
         return None
-    await work.release_earlier(claim.metadata)
+    await work.release_earlier_hold(claim.metadata)
     if claim.metadata.deleting:
         raise TaskError(f"PVC {name} is being deleted: restore it when it is gone")
     return claim
 
 
-async def _choose(work: Work, claim: PersistentVolumeClaim | None) -> tuple[Run, Snapshot]:
+async def _choose_backup(
+    work: TaskAttempt, claim: PersistentVolumeClaim | None
+) -> tuple[BackupRun, ResticSnapshot]:
     """Return the backup run and the snapshot to restore, or raise `TaskError`.
 
     Without `spec.snapshot` it is the newest complete backup with the claim's uid, or with its name
     if the claim has been deleted. A volume that was restored since its last backup, and has to be
     filled, gets the same snapshot again.
     """
-    spec, volume = work.task.spec, work.world().volume(claim) if claim else None
+    spec, volume = work.task.spec, work.world().bound_volume(claim) if claim else None
     again = volume.metadata.annotations.get(backup.RESTORED) if volume and spec.if_missing else ""
     if chosen := spec.snapshot or again:
-        for run in await work.runs():
-            for each in run.data:
+        for run in await work.list_runs():
+            for each in run.restorable_snapshots:
                 if each.id.startswith(chosen):
                     return run, each
     tag = f"uid={claim.metadata.uid}" if claim else f"claim={spec.claim}"
-    for run in () if spec.snapshot else await work.runs(tag):
+    for run in () if spec.snapshot else await work.list_runs(tag):
         if run.record and run.files:
             return run, run.files
     what = f"no snapshot {spec.snapshot}" if spec.snapshot else "no complete backup of the PVC"
     raise TaskError(f"there is {what}: see 'wherry volume backups -n {work.namespace}'")
 
 
-async def _others(
-    work: Work, claim: PersistentVolumeClaim | None, run: Run, snapshot: Snapshot
-) -> dict[str, Run]:
+async def _companion_runs(
+    work: TaskAttempt, claim: PersistentVolumeClaim | None, run: BackupRun, snapshot: ResticSnapshot
+) -> dict[str, BackupRun]:
     """Return by claim the runs to restore together with `run`; warn if they are not asked for."""
     spec = work.task.spec
-    own = snapshot is run.files and run.tag("claim") == spec.claim
-    names, now = run.others if own else [], work.world().companions(claim) if claim else []
+    own = snapshot is run.files and run.tag_value("claim") == spec.claim
+    names, now = (
+        run.companion_claims if own else [],
+        work.world().companion_claims(claim) if claim else [],
+    )
     if not spec.whole_set:
         if names or now:
             work.warnings.append(
@@ -145,10 +157,14 @@ async def _others(
         raise TaskError(
             f"that backup was not made together with {', '.join(now)}: restore each separately"
         )
-    found = {r.tag("claim"): r for r in await work.runs(f"run={run.tag('run')}")} if names else {}
+    found = (
+        {r.tag_value("claim"): r for r in await work.list_runs(f"run={run.tag_value('run')}")}
+        if names
+        else {}
+    )
     for name in names:
         files = found[name].files if name in found else None
-        if files is None or files.tag("copy") != "stopped":
+        if files is None or files.tag_value("copy") != "stopped":
             raise TaskError(
                 f"that backup has no copy of PVC {name} made with its pods stopped: choose "
                 "another with --at"
@@ -156,61 +172,61 @@ async def _others(
     return {name: found[name] for name in names}
 
 
-async def _prepare(
-    work: Work,
+async def _prepare_claim(
+    work: TaskAttempt,
     stack: contextlib.AsyncExitStack,
     name: str,
     claim: PersistentVolumeClaim | None,
-    run: Run,
-    source: Snapshot,
+    run: BackupRun,
+    source: ResticSnapshot,
     asked: str,
-) -> "_Copy":
+) -> "_VolumeRestore":
     """See that a claim exists and has a volume; a new one stays held until `stack` ends."""
     is_new = claim is None or not claim.bound
     if claim is None or is_new:
         node = choose_node(work.world(), None, asked)
         if claim is None:
-            await _create(work, name, run)
-        await stack.enter_async_context(work.holding([name], "a restore"))
-        claim = await _bind(work, name, node)
+            await _create_claim(work, name, run)
+        await stack.enter_async_context(work.hold_claims([name], "a restore"))
+        claim = await _bind_claim(work, name, node)
     volume = _decode(await work.api.get(PERSISTENT_VOLUME, claim.spec.volume_name))
-    if not volume.names(claim.metadata) or uncovered(volume):
+    if not volume.names(claim.metadata) or why_not_backed_up(volume):
         raise TaskError(f"volume {volume.metadata.name} is not a directory of PVC {name}")
     node = choose_node(work.world(), volume, asked)
     if volume.metadata.annotations.get(backup.SAVED) != claim.metadata.uid:
         notes = {backup.SAVED: claim.metadata.uid, backup.RESTORED: source.id}
         await work.annotate(PERSISTENT_VOLUME, volume.metadata, notes)
-    return _Copy(work, claim.metadata, volume, node, source, is_new)
+    return _VolumeRestore(work, claim.metadata, volume, node, source, is_new)
 
 
-async def _perform(work: Work, copies: Sequence["_Copy"]) -> None:
+async def _restore_copies(work: TaskAttempt, copies: Sequence["_VolumeRestore"]) -> None:
     moving = [each for each in copies if each.new_path]
     in_place = [] if work.task.spec.if_missing else [each for each in copies if not each.home]
-    async with work.holding([each.claim.name for each in (*moving, *in_place)], "a restore"):
+    async with work.hold_claims([each.claim.name for each in (*moving, *in_place)], "a restore"):
         for each in moving:  # if this process dies, the others follow the first
             hold, first = work.holds[each.claim.name], moving[0].volume.metadata.name
-            await work.patiently(partial(hold.prepare, each.node, each.new_path, first))
+            await work.retry_while_hold_busy(partial(hold.prepare, each.node, each.new_path, first))
         if in_place:
-            left = all(work.world().node(each.volume) != each.node for each in in_place)
+            left = all(work.world().node_with_files(each.volume) != each.node for each in in_place)
             await work.stop_pods(written_off=left)
         for each in copies:
-            await each.fetch()
+            await each.fetch_files()
         if moving:
             await work.stop_pods(written_off=True)
         for each in copies:
-            await each.place()
+            await each.move_into_place()
 
 
-async def _answer_node(work: Work, volume: PersistentVolume) -> None:
+async def _answer_missing_volume(work: TaskAttempt, volume: PersistentVolume) -> None:
     asked = backup.MISSING + volume.metadata.name
     for node in list(work.world().nodes.values()):
         if asked in node.metadata.annotations:
             await work.annotate(NODE, node.metadata, {asked: None})
 
 
-async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
+async def _give_empty_directory(work: TaskAttempt, claim: PersistentVolumeClaim | None) -> str:
     """Give a claim that has only dumps a new directory, in which its database can start again."""
-    volume = work.world().volume(claim) if claim else None
+    volume = work.world().bound_volume(claim) if claim else None
     if not (
         claim
         and volume
@@ -222,12 +238,12 @@ async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
             f"its files, set the annotation {backup.ALLOW_EMPTY}=true"
         )
     meta, node = claim.metadata, choose_node(work.world(), volume, work.task.spec.node)
-    copy = _Copy(work, meta, volume, node, None)
+    copy = _VolumeRestore(work, meta, volume, node, None)
     await work.annotate(
         PERSISTENT_VOLUME_CLAIM, meta, {backup.EMPTIED: format_time(work.clock.now())}
     )
-    async with work.holding([meta.name], "a restore"):
-        await _perform(work, [copy])
+    async with work.hold_claims([meta.name], "a restore"):
+        await _restore_copies(work, [copy])
         await work.annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SAVED: None})
     named = f"{meta.name} -n {meta.namespace}"
     return (
@@ -237,30 +253,32 @@ async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
     )
 
 
-async def _create(work: Work, name: str, run: Run) -> None:
+async def _create_claim(work: TaskAttempt, name: str, run: BackupRun) -> None:
     if run.record is None:
         raise TaskError(f"that backup is incomplete and has no manifest: create PVC {name} first")
-    body = manifest(orjson.loads(await work.restic.run("dump", "--no-lock", run.record.id, RECORD)))
+    body = claim_manifest(
+        orjson.loads(await work.restic.run("dump", "--no-lock", run.record.id, RECORD))
+    )
     body["metadata"]["name"] = name
     # A pod that waits for the claim must not start on its empty volume.
     body["metadata"]["annotations"] |= work.hold_annotation("a restore")
     await work.api.create(PERSISTENT_VOLUME_CLAIM, orjson.dumps(body), work.namespace)
 
 
-async def _bind(work: Work, name: str, node: str) -> PersistentVolumeClaim:
+async def _bind_claim(work: TaskAttempt, name: str, node: str) -> PersistentVolumeClaim:
     until = work.clock.monotonic() + _BIND_S
     await provision(work.api, work.namespace, name, node)
     while not (claim := await read_claim(work.api, work.namespace, name)).bound:
         if work.clock.monotonic() > until:
             raise TaskError(f"PVC {name} gets no volume: see 'wherry why pvc/{name}'")
-        await work.renew()
+        await work.renew_holds()
         await asyncio.sleep(1)
     return claim
 
 
 @dataclass
-class _Copy:
-    """Copies a snapshot's files into a claim's volume: first `fetch`, then `place`.
+class _VolumeRestore:
+    """Copies a snapshot's files into a claim's volume: first `fetch_files`, then `move_into_place`.
 
     Attributes:
         source: None for an empty directory.
@@ -268,11 +286,11 @@ class _Copy:
         kept: Where the replaced files stay; "" if there were none, None if nothing has changed.
     """
 
-    work: Work
+    work: TaskAttempt
     claim: ObjectMeta
     volume: PersistentVolume
     node: str
-    source: Snapshot | None
+    source: ResticSnapshot | None
     is_new: bool = False
     kept: str | None = ""
 
@@ -289,27 +307,29 @@ class _Copy:
             notes = work.world().nodes[self.node].metadata.annotations
             self.new_path = local_path.directory(notes, meta.name, work.id)
 
-    async def fetch(self) -> None:
+    async def fetch_files(self) -> None:
         if self.source is None or self._switched:  # by an earlier try
             return
         if self.home:
             path = PurePosixPath(self.new_path or self.path)
             hidden = f"{path.parent}/.{self.volume.metadata.name}"
-            report = await self._step(str(path.parent), "fill", path.name, f"{hidden}.restoring")
+            report = await self._run_script_step(
+                str(path.parent), "fill", path.name, f"{hidden}.restoring"
+            )
             listing = f"{hidden}.damaged"
         else:
             inside = f"{self.path}/{backup.WORK}"
-            report = await self._step(self.path, "fetch", "", f"{inside}/fetched")
+            report = await self._run_script_step(self.path, "fetch", "", f"{inside}/fetched")
             listing = f"{inside}/damaged"
         self.kept = None if report.state == "present" else ""
         self.work.warn_of_attributes(self.claim.name, report)
         if report.damaged:
             self.work.warnings.append(
-                f"PVC {self.claim.name}: {damage_text(report)}. They are missing or have zeros "
+                f"PVC {self.claim.name}: {describe_damaged_files(report)}. They are missing or have zeros "
                 f"in them; {listing} on node {self.node} lists all"
             )
 
-    async def place(self) -> None:
+    async def move_into_place(self) -> None:
         work, notes = self.work, {}
         if self.new_path:
             await work.holds[self.claim.name].switch()
@@ -317,24 +337,26 @@ class _Copy:
         elif not self.home:
             notes[backup.USED_ON] = self.node
             if self.kept is not None:
-                await work.renew()  # a pod of its own, so that it cannot outlive the hold
+                await work.renew_holds()  # a pod of its own, so that it cannot outlive the hold
                 name = f"before-{work.id}"
-                report = await self._step(self.path, "swap", name)
+                report = await self._run_script_step(self.path, "swap", name)
                 self.kept = "" if report.state == "empty" else f"{self.path}/{backup.WORK}/{name}"
         if self.source is not None and self.kept is not None:
             notes[backup.RESTORED] = self.source.id
         await work.annotate(PERSISTENT_VOLUME, self.volume.metadata, notes)
 
-    def told(self, time: str) -> str:
+    def result_message(self, time: str) -> str:
         if self.kept is None:
             return f"PVC {self.claim.name} has its files on node {self.node}"
         done = f"restored the backup of {time} into PVC {self.claim.name} on node {self.node}"
         return f"{done}; what it replaced stays in {self.kept}" if self.kept else done
 
-    async def _step(self, path: str, step: str, name: str, staged: str = "") -> Report:
-        work, claim, source = self.work, self.claim, self.source or Snapshot("", "")
-        await work.tell(f"fetching the files of PVC {claim.name} to node {self.node}")
-        outcome = await work.copy(
+    async def _run_script_step(
+        self, path: str, step: str, name: str, staged: str = ""
+    ) -> ScriptReport:
+        work, claim, source = self.work, self.claim, self.source or ResticSnapshot("", "")
+        await work.report_progress(f"fetching the files of PVC {claim.name} to node {self.node}")
+        outcome = await work.run_copy_pod(
             claim.uid,
             self.node,
             path,
@@ -342,14 +364,14 @@ class _Copy:
             NAME=name,
             VOLUME=self.volume.metadata.name,
             SNAPSHOT=source.id,
-            BELOW=source.below,
+            BELOW=source.restore_subdirectory,
             IF_MISSING="yes" if work.task.spec.if_missing else "",
             ACCEPT="yes" if work.task.spec.accept_damage else "",
         )
         if outcome.code == DAMAGED:
             whole = " --whole-set" if work.task.spec.whole_set else ""
             raise TaskError(
-                f"PVC {claim.name} is unchanged, because {damage_text(outcome.report)} "
+                f"PVC {claim.name} is unchanged, because {describe_damaged_files(outcome.report)} "
                 f"({outcome.said}). The other files stay in {staged} on node {self.node}, and "
                 f"are not fetched again. To use them: wherry volume restore {claim.name} -n "
                 f"{claim.namespace} --snapshot {source.id[:8]}{whole} --accept-damage"

@@ -10,15 +10,15 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup.pods import UNREADABLE, Report
+from wherry.addons.backup.pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restic import LIST_S
-from wherry.addons.backup.views import COMMAND, TaskError, uncovered
-from wherry.addons.backup.work import Work
+from wherry.addons.backup.views import COMMAND, TaskError, why_not_backed_up
+from wherry.addons.backup.work import TaskAttempt
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
-from wherry.api.quantity import format_size, whole
+from wherry.api.quantity import format_size, parse_whole_units
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.interactive.pod_streams import terminal
@@ -34,7 +34,7 @@ copy."""
 _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volume\.wherry\.io/")
 
 
-def manifest(claim: dict[str, Any]) -> dict[str, Any]:
+def claim_manifest(claim: dict[str, Any]) -> dict[str, Any]:
     """Return a manifest that recreates a claim, without its binding and backup annotations."""
     meta, spec = claim["metadata"], claim["spec"]
     annotations = {
@@ -56,7 +56,7 @@ def manifest(claim: dict[str, Any]) -> dict[str, Any]:
 
 
 @dataclass(kw_only=True)
-class _Part:
+class _ClaimBackup:
     """One claim of a backup. `volume` is None if it is no directory of a node.
 
     `copy` is "live", "stopped", or "dump" if its files are left out.
@@ -68,7 +68,7 @@ class _Part:
     record: bytes
     tags: list[str]
     copy: str
-    report: Report = Report()  # noqa: RUF009 - it is frozen
+    report: ScriptReport = ScriptReport()  # noqa: RUF009 - it is frozen
     dump_bytes: int = 0
 
     @property
@@ -78,7 +78,7 @@ class _Part:
     @property
     def has_shrunk(self) -> bool:
         """Whether a claim that has only dumps now has less than half of its last backup's size."""
-        notes = backup.notes_of(self.meta)
+        notes = backup.own_annotations(self.meta)
         before = backup.number_of(notes.get(backup.BYTES)) or 0
         return self.copy == notes.get(backup.COPY) == "dump" and self.dump_bytes < before / 2
 
@@ -88,24 +88,27 @@ class _Part:
         return bool(saved) and not backup.is_true(self.meta.annotations, backup.ALLOW_EMPTY)
 
 
-async def save(work: Work) -> str:
+async def back_up_claim(work: TaskAttempt) -> str:
     """Back up the claim of a BackupTask and its set, and return the task's final status message.
 
     The outcome is also noted in the claims' annotations.
     """
-    first = await _read(work, work.task.spec.claim)
-    parts = [first, *[await _read(work, name) for name in work.world().companions(first.claim)]]
+    first = await _read_claim(work, work.task.spec.claim)
+    parts = [
+        first,
+        *[await _read_claim(work, name) for name in work.world().companion_claims(first.claim)],
+    ]
     for part in parts:
         part.tags += [f"with={other.meta.name}" for other in parts if other is not part]
     try:
-        await _run(work, parts)
+        await _back_up_parts(work, parts)
     except WherryError as error:
         for part in parts:
             await work.annotate(PERSISTENT_VOLUME_CLAIM, part.meta, {backup.PROBLEM: str(error)})
         raise
     saved = []
     for part in parts:
-        await _note(work, part)
+        await _annotate_after_backup(work, part)
         saved += [f"a dump of pod {pod.metadata.name}" for pod in part.dumping]
         if part.copy != "dump":
             count = f"{part.report.files} file(s), {format_size(part.report.bytes)}"
@@ -114,48 +117,52 @@ async def save(work: Work) -> str:
     return f"saved {' and '.join(saved)}{state.get(first.copy, '')}"
 
 
-async def _read(work: Work, name: str) -> _Part:
+async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
     raw = await work.api.get(PERSISTENT_VOLUME_CLAIM, name, work.namespace)
     claim, world = msgspec.json.decode(raw, type=PersistentVolumeClaim), work.world()
-    meta, volume, dumping = claim.metadata, world.volume(claim), world.dumping(claim)
-    await work.release_earlier(meta)
+    meta, volume, dumping = (
+        claim.metadata,
+        world.bound_volume(claim),
+        world.pods_with_dump_command(claim),
+    )
+    await work.release_earlier_hold(meta)
     copy = "stopped" if backup.is_true(meta.annotations, backup.STOP) else "live"
-    if not (world.has_files(claim) or dumping):
-        why = uncovered(volume) if volume else "it has no volume yet"
+    if not (world.backs_up_files(claim) or dumping):
+        why = why_not_backed_up(volume) if volume else "it has no volume yet"
         raise TaskError(f"nothing to save: {why or f'the PVC has {backup.INCLUDE}=false'}")
-    return _Part(
+    return _ClaimBackup(
         claim=claim,
-        volume=volume if volume and not uncovered(volume) else None,
+        volume=volume if volume and not why_not_backed_up(volume) else None,
         dumping=dumping,
-        record=orjson.dumps(manifest(orjson.loads(raw))),
+        record=orjson.dumps(claim_manifest(orjson.loads(raw))),
         tags=[*await work.namespace_tags(), f"claim={name}", f"uid={meta.uid}", f"run={work.id}"],
-        copy=copy if world.has_files(claim) else "dump",
+        copy=copy if world.backs_up_files(claim) else "dump",
     )
 
 
-async def _run(work: Work, parts: Sequence[_Part]) -> None:
+async def _back_up_parts(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> None:
     """Save the dumps, files and records. If a dump fails, the files are still saved."""
-    await work.tell("opening the repository")
+    await work.report_progress("opening the repository")
     await work.restic.run("unlock", deadline_s=LIST_S)
-    failures = [why for part in parts if part.dumping and (why := await _dumps(work, part))]
+    failures = [why for part in parts if part.dumping and (why := await _save_dumps(work, part))]
     if parts[0].copy == "stopped":
-        await _copy_stopped(work, parts)
+        await _copy_with_pods_stopped(work, parts)
     elif parts[0].copy == "live":
-        await _copy(work, parts[0], "live")
+        await _copy_files(work, parts[0], "live")
     if failures:
         raise TaskError(failures[0])
 
-    async def content(part: _Part) -> AsyncIterator[bytes]:
+    async def record_chunks(part: _ClaimBackup) -> AsyncIterator[bytes]:
         yield part.record
 
     for part in parts:
         sizes = [f"dump-bytes={part.dump_bytes}"] if part.dumping else []
         if part.copy != "dump":
             sizes += [f"files={part.report.files}", f"bytes={part.report.bytes}"]
-        await _from_stdin(work, part, RECORD, ["kind=record", *sizes], content(part))
+        await _save_stream(work, part, RECORD, ["kind=record", *sizes], record_chunks(part))
 
 
-async def _note(work: Work, part: _Part) -> None:
+async def _annotate_after_backup(work: TaskAttempt, part: _ClaimBackup) -> None:
     """Annotate a claim and its volume after a complete backup, and warn of what looks wrong."""
     meta, report, only_dumps = part.meta, part.report, part.copy == "dump"
     pods = work.world().users.get(meta.key, ())
@@ -191,27 +198,31 @@ async def _note(work: Work, part: _Part) -> None:
         )
 
 
-async def _from_stdin(
-    work: Work, part: _Part, name: str, tags: Sequence[str], content: AsyncIterator[bytes]
+async def _save_stream(
+    work: TaskAttempt,
+    part: _ClaimBackup,
+    name: str,
+    tags: Sequence[str],
+    content: AsyncIterator[bytes],
 ) -> None:
     tag = ",".join([*part.tags, *tags])
     flags = (f"--host={part.meta.key}", f"--tag={tag}", f"--stdin-filename={name}")
     await work.restic.run("backup", "--quiet", "--stdin", *flags, stdin=content, deadline_s=_DUMP_S)
 
 
-async def _dumps(work: Work, part: _Part) -> str:
+async def _save_dumps(work: TaskAttempt, part: _ClaimBackup) -> str:
     """Save the dumps of a claim's pods; return why they make no complete backup, or ""."""
     if part.volume is not None:
-        part.report = await _step(work, part, STEP="look")
+        part.report = await _run_script_step(work, part, STEP="look")
     failures = []
     for pod in part.dumping:
-        await work.tell(f"saving a dump of pod {pod.metadata.name}")
+        await work.report_progress(f"saving a dump of pod {pod.metadata.name}")
         try:
-            await _dump(work, part, pod)
+            await _save_pod_dump(work, part, pod)
         except (WherryError, ValueError) as error:
             failures.append(f"the dump of pod {pod.metadata.name} has failed: {error}")
-    emptied = backup.EMPTIED in backup.notes_of(part.meta)
-    if part.copy == "dump" and (emptied or (not failures and _began_anew(part))):
+    emptied = backup.EMPTIED in backup.own_annotations(part.meta)
+    if part.copy == "dump" and (emptied or (not failures and _has_lost_data(part))):
         if not emptied:
             notes = {backup.UID: part.meta.uid, backup.EMPTIED: format_time(work.clock.now())}
             await work.annotate(PERSISTENT_VOLUME_CLAIM, part.meta, notes)
@@ -222,7 +233,7 @@ async def _dumps(work: Work, part: _Part) -> str:
     return next(iter(failures), "")
 
 
-def _began_anew(part: _Part) -> bool:
+def _has_lost_data(part: _ClaimBackup) -> bool:
     """Tell whether the volume of a claim that has only dumps has lost the data of the last one.
 
     The agent notices that when a pod starts, but not when a container restarts. A database server
@@ -239,7 +250,7 @@ def _began_anew(part: _Part) -> bool:
     return report.database not in ("", "SQLite") or (report.changed > seen and part.has_shrunk)
 
 
-async def _dump(work: Work, part: _Part, pod: Pod) -> None:
+async def _save_pod_dump(work: TaskAttempt, part: _ClaimBackup, pod: Pod) -> None:
     meta = pod.metadata
     container = meta.annotations.get(f"{COMMAND}-container") or pod.spec.containers[0].name
     extension = re.sub(r"[^-.\w]", "", meta.annotations.get("k8up.io/file-extension", ""))[:32]
@@ -247,13 +258,13 @@ async def _dump(work: Work, part: _Part, pod: Pod) -> None:
     limit = _DUMP_FACTOR * max(part.claim.requested_bytes, part.report.bytes)
     if given := (await work.read_namespace()).annotations.get(backup.MAX_DUMP):
         try:
-            limit = whole(given.strip())
+            limit = parse_whole_units(given.strip())
         except (ValueError, WherryError):
             raise TaskError(
                 f"the namespace's {backup.MAX_DUMP} is not a size such as 20Gi"
             ) from None
 
-    async def checked(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    async def size_checked_chunks(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         before = part.dump_bytes
         async for piece in pieces:
             part.dump_bytes += len(piece)
@@ -274,31 +285,34 @@ async def _dump(work: Work, part: _Part, pod: Pod) -> None:
         terminal(rest, meta.namespace, meta.name, container, command, tty=False) as running,
     ):
         name = meta.name + extension
-        await _from_stdin(work, part, name, ["kind=dump"], checked(running.output()))
+        await _save_stream(work, part, name, ["kind=dump"], size_checked_chunks(running.output()))
 
 
-async def _copy_stopped(work: Work, parts: Sequence[_Part]) -> None:
+async def _copy_with_pods_stopped(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> None:
     """Copy the claims of a set during one stop of their pods."""
     # The first copy shows that image and repository work, and leaves little for the second.
     begun = work.clock.monotonic()
     for part in parts:
-        await _copy(work, part, "live", UNREADABLE)
+        await _copy_files(work, part, "live", UNREADABLE)
     limit_s = _STOPPED_S + 2 * (work.clock.monotonic() - begun)
     try:
-        async with work.holding([p.meta.name for p in parts], "a backup"), asyncio.timeout(limit_s):
+        async with (
+            work.hold_claims([p.meta.name for p in parts], "a backup"),
+            asyncio.timeout(limit_s),
+        ):
             await work.stop_pods()
             for part in parts:
-                await _copy(work, part, "stopped")
-            await work.renew()  # fails if a pod may have started meanwhile
+                await _copy_files(work, part, "stopped")
+            await work.renew_holds()  # fails if a pod may have started meanwhile
     except TimeoutError:
         raise TaskError(
             f"the copy did not finish within {limit_s:.0f} s of stopping the pods"
         ) from None
 
 
-async def _copy(work: Work, part: _Part, kind: str, *tolerated: int) -> None:
+async def _copy_files(work: TaskAttempt, part: _ClaimBackup, kind: str, *tolerated: int) -> None:
     meta = part.meta
-    part.report = await _step(
+    part.report = await _run_script_step(
         work,
         part,
         *tolerated,
@@ -318,15 +332,17 @@ async def _copy(work: Work, part: _Part, kind: str, *tolerated: int) -> None:
         )
 
 
-async def _step(work: Work, part: _Part, *tolerated: int, **variables: str) -> Report:
+async def _run_script_step(
+    work: TaskAttempt, part: _ClaimBackup, *tolerated: int, **variables: str
+) -> ScriptReport:
     """Run the script on a claim's directory; raise `TaskError` unless it ends well."""
     volume = part.volume or PersistentVolume()
-    source, node = volume.spec.local or volume.spec.host_path, work.world().node(volume)
+    source, node = volume.spec.local or volume.spec.host_path, work.world().node_with_files(volume)
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")
     verb = "copying" if variables["STEP"] == "save" else "looking at"
-    await work.tell(f"{verb} the files of PVC {part.meta.name} on node {node}")
-    outcome = await work.copy(part.meta.uid, node, source.path, **variables)
+    await work.report_progress(f"{verb} the files of PVC {part.meta.name} on node {node}")
+    outcome = await work.run_copy_pod(part.meta.uid, node, source.path, **variables)
     if outcome.code == UNREADABLE and UNREADABLE not in tolerated:
         raise TaskError(f"the backup is incomplete: {outcome.said}")
     if outcome.code not in (0, *tolerated):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from wherry.addons.backup.catalogue import Retention
-from wherry.addons.backup.views import COMMAND, TaskError, World, uncovered
+from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, why_not_backed_up
 from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
 from wherry.api.objects import ObjectMeta
@@ -31,7 +31,7 @@ _LAST_RETRY_S: Final = 4 * 3600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class BackupSchedule:
     """The backup schedule and retention, from the lower-case keys of the volumes' Secret.
 
     `time_s` is the start of the nightly backup, in seconds after midnight UTC. `verify` says
@@ -42,71 +42,79 @@ class Settings:
     retention: Retention = Retention()  # noqa: RUF009 - it is frozen
     verify: bool = False
 
-    def night(self, now: float) -> float:
+    def last_nightly_time(self, now: float) -> float:
         """Return when the latest nightly backup was due, in epoch seconds."""
         return now - (now - self.time_s) % DAY_S
 
 
-def parse_settings(data: Mapping[str, bytes]) -> Settings:
+def parse_settings(data: Mapping[str, bytes]) -> BackupSchedule:
     """Parse the backup time and retention from a Secret's `data`.
 
     An invalid value raises `TaskError`, since guessing might delete backups.
     """
 
-    def read(key: str, default: str, pattern: str, expected: str) -> tuple[str, ...]:
+    def match_setting(key: str, default: str, pattern: str, expected: str) -> tuple[str, ...]:
         text = data.get(key, default.encode()).decode("utf-8-sig", "replace").strip()
         if (found := re.fullmatch(pattern, text)) is None:
             where = f"Secret {backup.NAMESPACE}/{backup.VOLUMES_SECRET}"
             raise TaskError(f"{key} in the {where} is {text[:20]!r}: it must be {expected}")
         return found.groups()
 
-    hour, minute = read("time", "03:00", "([01]?[0-9]|2[0-3]):([0-5][0-9])", "HH:MM, in UTC")
+    hour, minute = match_setting(
+        "time", "03:00", "([01]?[0-9]|2[0-3]):([0-5][0-9])", "HH:MM, in UTC"
+    )
     kept = {
         name: int(
-            read(f"keep-{name}", str(getattr(Retention(), name)), "([0-9]{1,4})", "a number")[0]
+            match_setting(
+                f"keep-{name}", str(getattr(Retention(), name)), "([0-9]{1,4})", "a number"
+            )[0]
         )
         for name in ("daily", "weekly", "monthly")
     }
-    (verify,) = read("verify", "false", "(true|false)", "true or false")
-    return Settings(int(hour) * 3600 + int(minute) * 60, Retention(**kept), verify == "true")
+    (verify,) = match_setting("verify", "false", "(true|false)", "true or false")
+    return BackupSchedule(int(hour) * 3600 + int(minute) * 60, Retention(**kept), verify == "true")
 
 
-def retry_s(failures: int) -> float:
+def backoff_s(failures: int) -> float:
     """Return the back-off in seconds after `failures`: 1, 4, 16, 64 minutes, then four hours."""
     return min(_FIRST_RETRY_S * 4.0 ** min(failures - 1, 5), _LAST_RETRY_S)
 
 
-def _next_try(
-    world: World, claim: PersistentVolumeClaim, prefix: str, body: Json, now: float
+def _create_next_attempt(
+    world: BackupClusterView, claim: PersistentVolumeClaim, prefix: str, body: Json, now: float
 ) -> Iterator[Create]:
     start = f"{claim.metadata.namespace}/{prefix}-"
     tries = [task for key, task in world.tasks.items() if key.startswith(start)]
     failed = [task for task in tries if task.status.phase == "Failed"]
     ended = max((time_of(task.status.finished) for task in tries), default=0.0)
-    if all(task.ended for task in tries) and now >= ended + retry_s(len(failed)):
+    if all(task.ended for task in tries) and now >= ended + backoff_s(len(failed)):
         number = next(n for n in range(1, len(tries) + 2) if f"{start}{n}" not in world.tasks)
         named = body | {"metadata": {"name": f"{prefix}-{number}"}}
         yield Create(BACKUP_TASK, claim.metadata.namespace, named, exists_ok=True)
 
 
-def nightly(world: World, night: float, now: float) -> Iterator[Create]:
+def nightly_backup_tasks(world: BackupClusterView, night: float, now: float) -> Iterator[Create]:
     """Yield a BackupTask for each claim or set that existed at `night` and has no backup since."""
 
     def is_due(meta: ObjectMeta) -> bool:
-        return (last_of(meta, now) or time_of(meta.creation_timestamp)) < night
+        return (last_backup_time(meta, now) or time_of(meta.creation_timestamp)) < night
 
-    for claim in world.one_of_each_set(each for each in world.to_save() if is_due(each.metadata)):
+    for claim in world.one_of_each_set(
+        each for each in world.claims_to_back_up() if is_due(each.metadata)
+    ):
         prefix = f"nightly-{claim.metadata.uid[:8]}-{int(night // DAY_S)}"
-        yield from _next_try(world, claim, prefix, task_body("Backup", claim.metadata.name), now)
+        yield from _create_next_attempt(
+            world, claim, prefix, task_body("Backup", claim.metadata.name), now
+        )
 
 
-def verifications(world: World, night: float, now: float) -> Iterator[Create]:
+def verification_tasks(world: BackupClusterView, night: float, now: float) -> Iterator[Create]:
     """Yield the task that verifies the claim whose turn it is, if one is due.
 
     A night takes only its share of the claims, so that the downloads spread over the month.
     """
     due, tonight = [], 0
-    claims = [each for each in world.to_save() if last_of(each.metadata, now)]
+    claims = [each for each in world.claims_to_back_up() if last_backup_time(each.metadata, now)]
     for claim in claims:
         meta = claim.metadata
         at = time_of(meta.annotations.get(backup.VERIFIED))
@@ -123,7 +131,7 @@ def verifications(world: World, night: float, now: float) -> Iterator[Create]:
         yield Create(BACKUP_TASK, namespace, body, exists_ok=True)
 
 
-def last_of(meta: ObjectMeta, now: float) -> float:
+def last_backup_time(meta: ObjectMeta, now: float) -> float:
     """Return the time of a PVC's last backup in epoch seconds, or 0 if it has none.
 
     A time in the future, from a wrong clock, and one noted for another uid also give 0.
@@ -133,7 +141,7 @@ def last_of(meta: ObjectMeta, now: float) -> float:
     return last if ours and last <= now else 0.0
 
 
-def refills(world: World, now: float) -> Iterator[Create | Patch | Emit]:
+def restore_lost_volumes(world: BackupClusterView, now: float) -> Iterator[Create | Patch | Emit]:
     """Answer the nodes that report a volume's files lost: restore it, and warn its owner.
 
     Nodes report that by an annotation. One that does not call for a restore is removed.
@@ -146,40 +154,44 @@ def refills(world: World, now: float) -> Iterator[Create | Patch | Emit]:
             volume = world.volumes.get(key.removeprefix(backup.MISSING))
             claim = world.claims.get(volume.claim_key) if volume else None
             if volume is None or claim is None or claim.metadata.uid != uid:
-                yield annotate(NODE, node.metadata, {key: None})
+                yield annotation_patch(NODE, node.metadata, {key: None})
                 continue
             meta = claim.metadata
             if backup.has_only_dumps(meta):
-                if world.node(volume) == name:
-                    yield from _notice(meta, backup.EMPTIED, "VolumeEmptied", name, now)
-                yield annotate(NODE, node.metadata, {key: None})
+                if world.node_with_files(volume) == name:
+                    yield from _warn_claim_once(meta, backup.EMPTIED, "VolumeEmptied", name, now)
+                yield annotation_patch(NODE, node.metadata, {key: None})
             elif local_path.owner(volume.metadata.annotations) != name or backup.is_true(
                 meta.annotations, backup.ALLOW_EMPTY
             ):
-                yield annotate(NODE, node.metadata, {key: None})
+                yield annotation_patch(NODE, node.metadata, {key: None})
             elif _is_set_lost(world, claim, asked):
-                yield from _notice(meta, backup.REFILLED, "VolumeRefilled", name, now)
+                yield from _warn_claim_once(meta, backup.REFILLED, "VolumeRefilled", name, now)
                 body = task_body("Restore", meta.name, node=name, ifMissing=True, wholeSet=True)
-                yield from _next_try(world, claim, f"refill-{uid[:8]}", body, now)
+                yield from _create_next_attempt(world, claim, f"refill-{uid[:8]}", body, now)
 
 
-def _is_set_lost(world: World, claim: PersistentVolumeClaim, asked: Mapping[str, str]) -> bool:
+def _is_set_lost(
+    world: BackupClusterView, claim: PersistentVolumeClaim, asked: Mapping[str, str]
+) -> bool:
     """Tell whether a claim's companions are lost too: old data does not fit a newer log."""
-    others = (world.claims[f"{claim.metadata.namespace}/{n}"] for n in world.companions(claim))
-    volumes = (volume.metadata for each in others if (volume := world.volume(each)))
+    others = (
+        world.claims[f"{claim.metadata.namespace}/{n}"] for n in world.companion_claims(claim)
+    )
+    volumes = (volume.metadata for each in others if (volume := world.bound_volume(each)))
     return all(backup.MISSING + v.name in asked for v in volumes if backup.SAVED in v.annotations)
 
 
-def _notice(
+def _warn_claim_once(
     claim: ObjectMeta, key: str, reason: str, node: str, now: float
 ) -> Iterator[Patch | Emit]:
     if key not in claim.annotations:
-        yield annotate(PERSISTENT_VOLUME_CLAIM, claim, {key: format_time(now)})
+        yield annotation_patch(PERSISTENT_VOLUME_CLAIM, claim, {key: format_time(now)})
         message = f"The volume's files are gone from node {node}; see 'wherry why pvc/{claim.name}'"
         yield warning(PERSISTENT_VOLUME_CLAIM, claim, reason, message)
 
 
-def annotate(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> Patch:
+def annotation_patch(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> Patch:
     """Return a patch that sets the annotations `notes` on an object; None removes a key.
 
     The patch applies only to the object with the uid in `meta`.
@@ -188,34 +200,38 @@ def annotate(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> P
     return Patch(kind, meta.namespace, meta.name, body, uid=meta.uid)
 
 
-def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
+def housekeeping_actions(world: BackupClusterView, now: float) -> Iterator[Patch | Delete]:
     """Yield updates of PVCs' and PVs' backup annotations, and deletions of old BackupTasks."""
     for claim in world.claims.values():
-        meta, volume = claim.metadata, world.volume(claim)
+        meta, volume = claim.metadata, world.bound_volume(claim)
         if volume is None:
             continue
         wanted = {
-            backup.UNCOVERED: "" if backup.left_out(meta.annotations) else uncovered(volume),
-            backup.SET: ",".join(world.companions(claim)),
+            backup.UNCOVERED: ""
+            if backup.left_out(meta.annotations)
+            else why_not_backed_up(volume),
+            backup.SET: ",".join(world.companion_claims(claim)),
         }
-        if not (world.has_files(claim) or world.dumping(claim)):
+        if not (world.backs_up_files(claim) or world.pods_with_dump_command(claim)):
             wanted[backup.PROBLEM] = ""
         if any(COMMAND in pod.metadata.annotations for pod in world.users.get(meta.key, ())):
             wanted[backup.DATABASE] = ""  # its owner has chosen a dump
         changed = {k: v or None for k, v in wanted.items() if meta.annotations.get(k, "") != v}
         if meta.annotations.get(backup.UID) != meta.uid:
             foreign = dict.fromkeys(backup.NOTES)
-            patch = annotate(PERSISTENT_VOLUME_CLAIM, meta, foreign | {backup.UID: meta.uid})
+            patch = annotation_patch(
+                PERSISTENT_VOLUME_CLAIM, meta, foreign | {backup.UID: meta.uid}
+            )
             yield replace(patch, revision=meta.resource_version)
         elif changed:
-            yield annotate(PERSISTENT_VOLUME_CLAIM, meta, changed)
+            yield annotation_patch(PERSISTENT_VOLUME_CLAIM, meta, changed)
         if backup.EMPTIED in meta.annotations and backup.SEEN in volume.metadata.annotations:
             # The owner knows that all files are new; that must not be found a second time.
-            yield annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SEEN: None})
-        notes, node = volume.metadata.annotations, world.node(volume)
-        unpinned = not local_path.owner(notes) and not uncovered(volume)
+            yield annotation_patch(PERSISTENT_VOLUME, volume.metadata, {backup.SEEN: None})
+        notes, node = volume.metadata.annotations, world.node_with_files(volume)
+        unpinned = not local_path.owner(notes) and not why_not_backed_up(volume)
         if unpinned and node and node != notes.get(backup.USED_ON):
-            yield annotate(PERSISTENT_VOLUME, volume.metadata, {backup.USED_ON: node})
+            yield annotation_patch(PERSISTENT_VOLUME, volume.metadata, {backup.USED_ON: node})
     for task in world.tasks.values():
         if task.ended and now - time_of(task.status.finished) > DAY_S:
             yield Delete(

@@ -27,21 +27,21 @@ class TaskError(WherryError):
     """A BackupTask has failed; the message goes into its status."""
 
 
-class Data(View, frozen=True, kw_only=True):
+class DataObject(View, frozen=True, kw_only=True):
     """The `metadata` and `data` of a ConfigMap or Secret; Secret values stay in base64."""
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, str] = {}
 
 
-def is_ready(node: Node | None) -> bool:
+def is_node_ready(node: Node | None) -> bool:
     """Tell whether `node` exists, is Ready, and has no `out-of-service` taint."""
     if node is None or any(taint.key == _OUT_OF_SERVICE for taint in node.spec.taints):
         return False
     return any(each.type == "Ready" and each.status == "True" for each in node.status.conditions)
 
 
-def uncovered(volume: PersistentVolume) -> str:
+def why_not_backed_up(volume: PersistentVolume) -> str:
     """Return why a PersistentVolume's files cannot be backed up, or "" if they can.
 
     Only a `local` or `hostPath` directory on a node can.
@@ -61,7 +61,7 @@ def uncovered(volume: PersistentVolume) -> str:
     )
 
 
-def users_of(pods: Iterable[Pod]) -> dict[str, list[Pod]]:
+def pods_by_claim(pods: Iterable[Pod]) -> dict[str, list[Pod]]:
     """Return the pods by the keys of the claims that they name."""
     users = defaultdict(list)
     for pod in pods:
@@ -71,7 +71,7 @@ def users_of(pods: Iterable[Pod]) -> dict[str, list[Pod]]:
 
 
 @dataclass(frozen=True, slots=True)
-class World:
+class BackupClusterView:
     """The backup controller's cached objects by key; `users` maps a PVC's key to its pods."""
 
     claims: Mapping[str, PersistentVolumeClaim]
@@ -80,23 +80,23 @@ class World:
     users: Mapping[str, Sequence[Pod]]
     tasks: Mapping[str, BackupTask]
 
-    def volume(self, claim: PersistentVolumeClaim) -> PersistentVolume | None:
+    def bound_volume(self, claim: PersistentVolumeClaim) -> PersistentVolume | None:
         """Return the PersistentVolume to which `claim` is bound, or None."""
         volume = self.volumes.get(claim.spec.volume_name)
         return volume if volume and claim.bound and volume.names(claim.metadata) else None
 
-    def reaching(self, volume: PersistentVolume) -> list[str]:
+    def nodes_matching_affinity(self, volume: PersistentVolume) -> list[str]:
         """Return the names of the nodes that match a PersistentVolume's `nodeAffinity`."""
         wanted = volume.spec.node_affinity.required
         return sorted(n for n, v in self.nodes.items() if not wanted or wanted.matches(v.metadata))
 
-    def node(self, volume: PersistentVolume) -> str:
+    def node_with_files(self, volume: PersistentVolume) -> str:
         """Return the name of the node that has a volume's files; "" if it is not known."""
         if owner := local_path.owner(volume.metadata.annotations):
             return owner
         ran = [pod for pod in self.users.get(volume.claim_key, ()) if pod.status.phase != "Pending"]
         used_on = volume.metadata.annotations.get(backup.USED_ON, "")
-        reaching = self.reaching(volume)
+        reaching = self.nodes_matching_affinity(volume)
         if used_on in self.nodes and used_on not in reaching:
             used_on = ""
         nodes = sorted({pod.spec.node_name for pod in ran if not pod.finished})
@@ -105,14 +105,16 @@ class World:
             return used_on if used_on in nodes else nodes[0]
         return reaching[0] if len(reaching) == 1 else ""
 
-    def has_files(self, claim: PersistentVolumeClaim) -> bool:
+    def backs_up_files(self, claim: PersistentVolumeClaim) -> bool:
         """Tell whether backups of `claim` include its files: a node directory, not opted out."""
-        volume = self.volume(claim)
+        volume = self.bound_volume(claim)
         return not (
-            volume is None or uncovered(volume) or backup.left_out(claim.metadata.annotations)
+            volume is None
+            or why_not_backed_up(volume)
+            or backup.left_out(claim.metadata.annotations)
         )
 
-    def dumping(self, claim: PersistentVolumeClaim) -> list[Pod]:
+    def pods_with_dump_command(self, claim: PersistentVolumeClaim) -> list[Pod]:
         """Return the pods whose `k8up.io/backupcommand` output is saved with `claim`.
 
         A pod's dump belongs to its first claim, and only one pod of each controller is chosen.
@@ -128,7 +130,7 @@ class World:
                 found[meta.controller.uid if meta.controller else meta.uid] = pod
         return list(found.values())
 
-    def companions(self, claim: PersistentVolumeClaim) -> list[str]:
+    def companion_claims(self, claim: PersistentVolumeClaim) -> list[str]:
         """Return the names of the other claims that are copied in the same stop as `claim`.
 
         A set is formed by the claims that ask for a stop and share a pod, also through a third.
@@ -138,13 +140,13 @@ class World:
         found: set[str] = set()
         while unread:
             meta = (one := unread.pop()).metadata
-            stops = backup.is_true(meta.annotations, backup.STOP) and self.has_files(one)
+            stops = backup.is_true(meta.annotations, backup.STOP) and self.backs_up_files(one)
             if meta.name in found or not stops or meta.deleting:
                 continue
             found.add(meta.name)
             pods = [pod for pod in self.users.get(meta.key, ()) if not pod.finished]
             keys = [key for pod in pods for key in pod.claim_keys]
-            noted = backup.notes_of(meta).get(backup.SET, "").split(",")
+            noted = backup.own_annotations(meta).get(backup.SET, "").split(",")
             keys = keys or [f"{namespace}/{name}" for name in noted]
             unread += [self.claims[key] for key in keys if key in self.claims]
         return sorted(found - {claim.metadata.name})
@@ -158,10 +160,12 @@ class World:
         for claim in claims:
             if claim.metadata.key not in covered:
                 found.append(claim)
-                covered.update(f"{claim.metadata.namespace}/{n}" for n in self.companions(claim))
+                covered.update(
+                    f"{claim.metadata.namespace}/{n}" for n in self.companion_claims(claim)
+                )
         return found
 
-    def to_save(self) -> list[PersistentVolumeClaim]:
+    def claims_to_back_up(self) -> list[PersistentVolumeClaim]:
         """Return the PVCs that the nightly backup saves, which excludes ephemeral ones.
 
         An ephemeral claim is deleted with the pod that owns it.
@@ -171,5 +175,5 @@ class World:
             for _, claim in sorted(self.claims.items())
             if not claim.metadata.deleting
             and not backup.is_ephemeral(claim.metadata)
-            and (self.has_files(claim) or self.dumping(claim))
+            and (self.backs_up_files(claim) or self.pods_with_dump_command(claim))
         ]

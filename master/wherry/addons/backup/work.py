@@ -9,10 +9,10 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup.catalogue import Run, Snapshot, runs
-from wherry.addons.backup.pods import Outcome, Pods, Report, Step
+from wherry.addons.backup.catalogue import BackupRun, ResticSnapshot, group_into_runs
+from wherry.addons.backup.pods import BackupPodRunner, CopyStep, PodOutcome, ScriptReport
 from wherry.addons.backup.restic import Restic
-from wherry.addons.backup.views import TaskError, World, is_ready
+from wherry.addons.backup.views import BackupClusterView, TaskError, is_node_ready
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.kinds import NAMESPACE, Kind
@@ -30,7 +30,7 @@ _decode = Decoder(Meta)
 
 
 @dataclass(kw_only=True)
-class Work:
+class TaskAttempt:
     """One attempt at a BackupTask. A new leader starts the task again with another `id`.
 
     Attributes:
@@ -44,8 +44,8 @@ class Work:
     rest: ClientConfig
     clock: Clock
     restic: Restic
-    pods: Pods
-    world: Callable[[], World]
+    pods: BackupPodRunner
+    world: Callable[[], BackupClusterView]
     task: BackupTask
     id: str
     warnings: list[str] = field(default_factory=list)
@@ -65,7 +65,7 @@ class Work:
         """Tell whether `run_id` belongs to this attempt or an earlier one of the same task."""
         return run_id[:8] == self.id[:8]
 
-    async def tell(self, message: str) -> None:
+    async def report_progress(self, message: str) -> None:
         """Write a progress message into the task's status."""
         meta, status = self.task.metadata, {"phase": "Running", "message": message}
         patch = orjson.dumps({"metadata": {"uid": meta.uid}, "status": status})
@@ -91,15 +91,15 @@ class Work:
             return [f"namespace={meta.name}"]
         return [f"namespace={meta.name}", f"namespace-uid={meta.uid}"]
 
-    async def snapshots(self, *tags: str) -> list[Snapshot]:
+    async def list_snapshots(self, *tags: str) -> list[ResticSnapshot]:
         """List the restic snapshots with all `tags`, among those of the task's namespace only."""
-        return await self.restic.snapshots(*await self.namespace_tags(reading=True), *tags)
+        return await self.restic.list_snapshots(*await self.namespace_tags(reading=True), *tags)
 
-    async def runs(self, *tags: str) -> list[Run]:
+    async def list_runs(self, *tags: str) -> list[BackupRun]:
         """List the backup runs with all `tags` in the task's namespace, the newest first."""
-        return runs(await self.snapshots(*tags), self.clock.now())[::-1]
+        return group_into_runs(await self.list_snapshots(*tags), self.clock.now())[::-1]
 
-    def warn_of_attributes(self, claim: str, report: Report) -> None:
+    def warn_of_attributes(self, claim: str, report: ScriptReport) -> None:
         """Name the extended attributes that a restore could not write."""
         if report.attributes:
             self.warnings.append(
@@ -109,19 +109,21 @@ class Work:
                 "backup-reference')"
             )
 
-    async def copy(self, claim_uid: str, node: str, path: str, **variables: str) -> Outcome:
+    async def run_copy_pod(
+        self, claim_uid: str, node: str, path: str, **variables: str
+    ) -> PodOutcome:
         """Run a backup pod on the directory `path` of `node`; `variables` go to its script."""
         self._steps += 1
-        step = Step(claim_uid=claim_uid, node=node, path=path, variables=variables)
+        step = CopyStep(claim_uid=claim_uid, node=node, path=path, variables=variables)
         name = f"wherry-backup-{self.id}-{self._steps}"
-        return await self.pods.run(name, step, self.restic, self.renew)
+        return await self.pods.run(name, step, self.restic, self.renew_holds)
 
-    async def renew(self) -> None:
+    async def renew_holds(self) -> None:
         """Renew this attempt's holds; raise `HoldLostError` if a pod may have started."""
         for hold in self.holds.values():
             await hold.renew()
 
-    async def release_earlier(self, claim: ObjectMeta) -> None:
+    async def release_earlier_hold(self, claim: ObjectMeta) -> None:
         """Release a hold that an earlier attempt of this task left on `claim`.
 
         The claim's pods can then start without waiting for the hold to expire.
@@ -130,7 +132,7 @@ class Work:
             await Hold(self.api, claim.namespace, claim.name, record.id, "").release()
 
     @contextlib.asynccontextmanager
-    async def holding(self, claims: Iterable[str], reason: str) -> AsyncIterator[None]:
+    async def hold_claims(self, claims: Iterable[str], reason: str) -> AsyncIterator[None]:
         """Keep new pods from starting on `claims` during the `async with` block.
 
         A nested block shares the holds of the outer one.
@@ -142,7 +144,7 @@ class Work:
         ]
         try:
             for hold in new:
-                await self.patiently(hold.take)
+                await self.retry_while_hold_busy(hold.take)
                 self.holds[hold.claim] = hold
             yield
         finally:
@@ -151,14 +153,14 @@ class Work:
                 with contextlib.suppress(WherryError):  # then it expires
                     await hold.release()
 
-    async def patiently(self, step: Callable[[], Any]) -> None:
+    async def retry_while_hold_busy(self, step: Callable[[], Any]) -> None:
         """Call `step`; retry on `HoldBusyError` long enough for an abandoned hold to expire."""
         until = self.clock.monotonic() + 1.5 * EXPIRES_S
         while self.clock.monotonic() < until:
             with contextlib.suppress(HoldBusyError):
                 await step()
                 return
-            await self.renew()
+            await self.renew_holds()
             await asyncio.sleep(2 * _POLL_S)
         await step()
 
@@ -169,14 +171,14 @@ class Work:
         They may still run, so this is only for files that are no longer the claim's afterwards.
         """
         if any(self.world().users.get(f"{self.namespace}/{name}") for name in self.holds):
-            await self.tell("stopping the PVC's pods")
+            await self.report_progress("stopping the PVC's pods")
         until = self.clock.monotonic() + _STOP_S
         while busy := [(h, n) for h in self.holds.values() if (n := await h.stop_pods())]:
             hold, left = busy[0]
             pods = await pods_of(self.api, self.namespace, hold.claim)
             # A StatefulSet's next pod has the same name, and no node yet.
             nodes = {pod.spec.node_name for pod in pods if pod.metadata.name in left} - {""}
-            if nodes and not any(is_ready(self.world().nodes.get(name)) for name in nodes):
+            if nodes and not any(is_node_ready(self.world().nodes.get(name)) for name in nodes):
                 if not written_off:
                     raise TaskError(f"pod {left[0]} cannot be stopped: its node is not Ready")
                 await hold.stop_pods(force=True)

@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 import orjson
 
 from wherry.addons.helm import server
-from wherry.addons.helm.release import Record
-from wherry.addons.helm.views import BlockedError, HelmChart, Stored
+from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.views import BlockedError, DataObject, HelmChart
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import Kind
@@ -28,11 +28,11 @@ from wherry.client.rest import RestApi
 
 NAME: Final = "wherry-helm"
 _ESTABLISH_TRIES: Final = 300
-_decode = Decoder(Stored)
+_decode = Decoder(DataObject)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Account:
+class ServiceAccountClient:
     """An API client with the token of the ServiceAccount `wherry-helm`, for one HelmChart."""
 
     api: RestApi
@@ -41,7 +41,7 @@ class Account:
     """The host of the API server."""
     kubeconfig: bytes
 
-    async def data(self, kind: Kind, name: str) -> dict[str, bytes] | None:
+    async def read_data(self, kind: Kind, name: str) -> dict[str, bytes] | None:
         """Return the data of a Secret or ConfigMap in the HelmChart's namespace, or None."""
         try:
             data = _decode(await self.api.get(kind, name, self.chart.metadata.namespace)).data
@@ -50,7 +50,7 @@ class Account:
         convert = base64.b64decode if kind == kinds.SECRET else str.encode
         return {key: convert(value) for key, value in data.items()}
 
-    async def find(self, kind: Kind, namespace: str, name: str) -> dict[str, Any] | None:
+    async def find_object(self, kind: Kind, namespace: str, name: str) -> dict[str, Any] | None:
         """Get an object with the ServiceAccount's rights; return None if it does not exist."""
         try:
             raw = await self.api.get(kind, name, namespace if kind.namespaced else "")
@@ -58,64 +58,64 @@ class Account:
             return None
         return dict(orjson.loads(raw))
 
-    async def required(self, kind: Kind, name: str, field: str) -> dict[str, bytes]:
+    async def read_required_data(self, kind: Kind, name: str, field: str) -> dict[str, bytes]:
         """Return the data of the Secret or ConfigMap `name`; {} if `name` is empty.
 
         If it does not exist, raise `BlockedError`, naming the HelmChart's spec `field`.
         """
-        if (data := await self.data(kind, name) if name else {}) is None:
+        if (data := await self.read_data(kind, name) if name else {}) is None:
             raise BlockedError("MissingInput", f"{field}: {kind.kind} {name!r} does not exist")
         return data
 
-    async def records(self) -> list[Record]:
+    async def list_release_records(self) -> list[ReleaseRecord]:
         """Return the Secrets or ConfigMaps with the Helm release's revisions, oldest first."""
         kind = kinds.CONFIG_MAP if self.chart.spec.driver == "configmap" else kinds.SECRET
         labels, token = f"owner=helm,name={self.chart.metadata.name}", ""
-        found: list[Stored] = []
+        found: list[DataObject] = []
         while True:
             page = await self.api.list(
-                kind, self.chart.target, labels=labels, limit=20, continue_token=token
+                kind, self.chart.target_namespace, labels=labels, limit=20, continue_token=token
             )
             found += map(_decode, page.items)
             if not (token := page.continue_token):
                 break
         numbered = (s for s in found if s.metadata.labels.get("version", "").isdecimal())
-        return sorted((Record(kind, s) for s in numbered), key=lambda r: r.revision.number)
+        return sorted((ReleaseRecord(kind, s) for s in numbered), key=lambda r: r.revision.number)
 
-    async def change(self, record: Record, patch: Mapping[str, Any]) -> None:
+    async def patch_record(self, record: ReleaseRecord, patch: Mapping[str, Any]) -> None:
         """Apply a merge patch to the Secret or ConfigMap that stores a Helm revision."""
         meta = record.stored.metadata
         await self.api.patch(record.kind, meta.name, orjson.dumps(patch), meta.namespace)
 
-    async def forget(self, record: Record) -> None:
+    async def delete_record(self, record: ReleaseRecord) -> None:
         """Delete the Secret or ConfigMap of a Helm revision; the deployed objects stay."""
         meta = record.stored.metadata
         await self.api.delete(record.kind, meta.name, meta.namespace, uid=meta.uid)
 
-    async def protect(self, record: Record) -> None:
+    async def set_keep_policy(self, record: ReleaseRecord) -> None:
         """Set `helm.sh/resource-policy: keep` on a revision's PVCs, PVs and Namespaces.
 
         An upgrade or a rollback then does not delete them.
         """
         patch = orjson.dumps({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}})
-        for kind, namespace, name in record.kept():
+        for kind, namespace, name in record.objects_to_keep():
             with contextlib.suppress(NotFoundError):
                 await self.api.patch(kind, name, patch, namespace)
 
-    async def keep_sizes(self, record: Record) -> None:
+    async def sync_manifest_pvc_sizes(self, record: ReleaseRecord) -> None:
         """Raise the PVC sizes in a Helm revision's stored manifest to their current values.
 
         A rollback to it would otherwise try to shrink a claim, which the API server refuses.
         """
         sizes = {}
-        for kind, namespace, name in record.kept():
+        for kind, namespace, name in record.objects_to_keep():
             is_claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
-            if is_claim and (claim := await self.find(kind, namespace, name)):
+            if is_claim and (claim := await self.find_object(kind, namespace, name)):
                 sizes[namespace, name] = claim["spec"]["resources"]["requests"]["storage"]
-        if patch := record.with_sizes(sizes):
-            await self.change(record, patch)
+        if patch := record.grow_pvcs_patch(sizes):
+            await self.patch_record(record, patch)
 
-    async def define(self, definitions: Mapping[str, Mapping[str, Any]]) -> None:
+    async def apply_crds(self, definitions: Mapping[str, Mapping[str, Any]]) -> None:
         """Apply CustomResourceDefinitions, and wait until their kinds are served."""
         kind = kinds.CUSTOM_RESOURCE_DEFINITION
         for name, definition in definitions.items():
@@ -134,7 +134,9 @@ class Account:
 
 
 @contextlib.asynccontextmanager
-async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[Account]:
+async def service_account_client(
+    api: Api, chart: HelmChart, *, for_s: float
+) -> AsyncIterator[ServiceAccountClient]:
     """Yield a client of the chart's ServiceAccount, with a token valid for `for_s` seconds.
 
     Raises:
@@ -151,18 +153,21 @@ async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[
             "ServiceAccountMissing",
             f"a chart has the rights of ServiceAccount {namespace}/{NAME}, which does not exist. "
             f"An administrator creates and binds it: kubectl -n {namespace} create serviceaccount "
-            f"{NAME}; kubectl -n {chart.target} create rolebinding {NAME} --clusterrole=admin "
+            f"{NAME}; kubectl -n {chart.target_namespace} create rolebinding {NAME} --clusterrole=admin "
             f"--serviceaccount={namespace}:{NAME}",
         ) from error
     token = orjson.loads(answer)["status"]["token"]
     root = _decode(await api.get(kinds.CONFIG_MAP, "kube-root-ca.crt", "kube-system"))
     ca = root.data["ca.crt"].encode()
     credentials = StaticCredentials(token=token)
-    config = await server.first_ready(
-        [ClientConfig(server=u, ca=ca, credentials=credentials) for u in await server.listed(api)]
+    config = await server.first_ready_server(
+        [
+            ClientConfig(server=u, ca=ca, credentials=credentials)
+            for u in await server.list_server_urls(api)
+        ]
     )
     cluster = {"server": config.server, "certificate-authority-data": base64.b64encode(ca).decode()}
-    context = {"cluster": NAME, "user": NAME, "namespace": chart.target}
+    context = {"cluster": NAME, "user": NAME, "namespace": chart.target_namespace}
     kubeconfig = {
         "clusters": [{"name": NAME, "cluster": cluster}],
         "users": [{"name": NAME, "user": {"token": token}}],
@@ -171,4 +176,4 @@ async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[
     }
     address = urlsplit(config.server).hostname or ""
     async with RestApi(config, user_agent=NAME) as rest:
-        yield Account(rest, chart, address, orjson.dumps(kubeconfig))
+        yield ServiceAccountClient(rest, chart, address, orjson.dumps(kubeconfig))

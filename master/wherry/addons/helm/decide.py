@@ -4,7 +4,7 @@
     none, or none was ever deployed            Install, over what earlier attempts have left
     pending, and its helm is dead              Unlock: mark it failed
     deployed from the wanted inputs            Done
-    failed just now, and an earlier one runs   Rollback, if `policy_after` allows it
+    failed just now, and an earlier one runs   Rollback, if `failure_policy_for` allows it
     any other                                  Upgrade
 
 No step uninstalls. An interrupted operation is repeated and not rolled back: nothing says that it
@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from wherry.addons.helm.release import Revision
-from wherry.addons.helm.views import Status
+from wherry.addons.helm.release import ReleaseRevision
+from wherry.addons.helm.views import HelmChartStatus
 from wherry.api.times import parse_time
 
 MAX_ROLLBACKS: Final = 3
@@ -34,7 +34,7 @@ _TIMED_OUT: Final = ("context deadline exceeded", "timed out waiting", "has not 
 _SETTLED: Final = ("deployed", "failed", "superseded", "uninstalled")
 
 
-class Step(Enum):
+class ReleaseStep(Enum):
     """The next step for a Helm release."""
 
     DONE = auto()
@@ -48,7 +48,7 @@ class Step(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class DesiredRelease:
     """What a HelmChart asks for: the digest of its inputs, and how failures are handled."""
 
     digest: str
@@ -57,47 +57,51 @@ class Wanted:
     timeout_s: float
 
 
-def decide(wanted: Wanted, history: Sequence[Revision], status: Status, now: float) -> Step:
+def decide_release_step(
+    wanted: DesiredRelease, history: Sequence[ReleaseRevision], status: HelmChartStatus, now: float
+) -> ReleaseStep:
     """Return the next step for a Helm release, such as install, upgrade or rollback.
 
     `history` is ordered by revision number. The counts in `status` must be those of attempts with
     `wanted.digest`.
     """
-    last = history[-1] if history else Revision(0, "uninstalled")
+    last = history[-1] if history else ReleaseRevision(0, "uninstalled")
     ours = last.number == status.attempted_revision
     if last.status not in _SETTLED:
         dead = ours or now >= last.changed_s + wanted.timeout_s
-        return Step.UNLOCK if dead else Step.WAIT_FOR_OTHER
+        return ReleaseStep.UNLOCK if dead else ReleaseStep.WAIT_FOR_OTHER
     if (last.status, last.digest) == ("deployed", wanted.digest):
-        return Step.DONE
-    if status.failures and (step := _after_failure(wanted, history, status, now)):
+        return ReleaseStep.DONE
+    if status.failures and (step := _step_after_failure(wanted, history, status, now)):
         return step
     deployed = any(each.status in ("deployed", "superseded") for each in history)
-    return Step.UPGRADE if deployed and last.status != "uninstalled" else Step.INSTALL
+    return ReleaseStep.UPGRADE if deployed and last.status != "uninstalled" else ReleaseStep.INSTALL
 
 
-def _after_failure(
-    wanted: Wanted, history: Sequence[Revision], status: Status, now: float
-) -> Step | None:
+def _step_after_failure(
+    wanted: DesiredRelease, history: Sequence[ReleaseRevision], status: HelmChartStatus, now: float
+) -> ReleaseStep | None:
     """Return ROLLBACK, GIVE_UP or BACK_OFF after a failed helm run; None to try again now."""
-    good = last_good(history)
+    good = last_deployed_revision(history)
     to_undo = good is not None and good != history[-1] and wanted.failure_policy == "reinstall"
     # An attempt begins by clearing `retry_after`, and only its failure sets that again.
     attempted = (status.attempted_revision, wanted.digest)
     if to_undo and status.retry_after and (history[-1].number, history[-1].digest) == attempted:
-        return Step.ROLLBACK
+        return ReleaseStep.ROLLBACK
     if wanted.back_off_limit is None:
         spent = status.failures > _BACK_OFF_LIMIT or status.rollbacks >= MAX_ROLLBACKS
     else:
         spent = status.failures > wanted.back_off_limit
     if wanted.failure_policy == "abort" or (spent and not to_undo):
-        return Step.GIVE_UP
+        return ReleaseStep.GIVE_UP
     if status.retry_after and now < parse_time(status.retry_after):
-        return Step.BACK_OFF
-    return Step.ROLLBACK if spent else None  # the last rollback has failed, or was interrupted
+        return ReleaseStep.BACK_OFF
+    return (
+        ReleaseStep.ROLLBACK if spent else None
+    )  # the last rollback has failed, or was interrupted
 
 
-def policy_after(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> str:
+def failure_policy_for(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> str:
     """Return the `failurePolicy` to apply after helm's `error`; `chosen` is the user's, or "".
 
     A rollback restores objects and no data. Example: version 2 migrates the database in a hook, and
@@ -106,21 +110,21 @@ def policy_after(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> st
     """
     if waits or chosen in ("abort", "retry"):
         return chosen or "reinstall"
-    if hooks_ran and (not chosen or timed_out(error)):
+    if hooks_ran and (not chosen or is_timeout_error(error)):
         return "retry"
     return "reinstall"
 
 
-def timed_out(error: str) -> bool:
+def is_timeout_error(error: str) -> bool:
     """Tell whether helm's `error` message reports a timeout."""
     return any(text in error for text in _TIMED_OUT)
 
 
-def look_again_s(age_s: float, *, ready: bool) -> float:
+def readiness_recheck_s(age_s: float, *, ready: bool) -> float:
     """Return the seconds until the next readiness check of a Helm revision `age_s` old."""
     return _READY_PERIOD_S if ready else min(max(1, age_s / 10), _NOT_READY_PERIOD_S)
 
 
-def last_good(history: Sequence[Revision]) -> Revision | None:
+def last_deployed_revision(history: Sequence[ReleaseRevision]) -> ReleaseRevision | None:
     """Return the newest Helm revision whose status is "deployed", or None."""
     return next((each for each in reversed(history) if each.status == "deployed"), None)

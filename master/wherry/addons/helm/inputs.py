@@ -13,7 +13,7 @@ from typing import Final
 
 import orjson
 
-from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Spec
+from wherry.addons.helm.views import BlockedError, HelmChart, HelmChartConfigSpec, HelmChartSpec
 from wherry.api.duration import parse_duration
 
 WAIT: Final = "wherry.io/helm-wait"
@@ -29,7 +29,7 @@ Data = Mapping[str, bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Inputs:
+class HelmInputs:
     """The files, flags and failure policy for one `helm install` or `helm upgrade`."""
 
     files: Data
@@ -44,7 +44,7 @@ class Inputs:
 
 
 @dataclass(frozen=True, slots=True)
-class Download:
+class ChartDownload:
     """The files and helm arguments that download a chart that is not in `chartContent`."""
 
     files: Data
@@ -55,13 +55,13 @@ class Download:
     pull: Sequence[str]
 
 
-def secret_names(chart: HelmChart, config: Settings) -> set[str]:
+def secret_names(chart: HelmChart, config: HelmChartConfigSpec) -> set[str]:
     """Return the names of the Secrets in `valuesSecrets` of a HelmChart and its config."""
     entries = (*chart.spec.values_secrets, *config.values_secrets)
     return {entry.name for entry in entries if entry.name and entry.keys}
 
 
-def unused(spec: Spec) -> list[str]:
+def ignored_fields(spec: HelmChartSpec) -> list[str]:
     """Return the paths of the set HelmChart fields that only configure k3s' helm Job.
 
     They have no effect here.
@@ -74,14 +74,14 @@ def unused(spec: Spec) -> list[str]:
     return [f"spec.{name}" for name, value in fields.items() if value]
 
 
-def timeout_s(spec: Spec) -> float:
+def timeout_s(spec: HelmChartSpec) -> float:
     """Return a HelmChart's `spec.timeout` in seconds (300 by default), helm's `--timeout`."""
     try:
         seconds = parse_duration(spec.timeout or "5m")
     except ValueError as error:
-        raise _invalid(f"spec.timeout: {error}") from error
+        raise _invalid_spec_error(f"spec.timeout: {error}") from error
     if not 0 < seconds <= _MAX_TIMEOUT_S:
-        raise _invalid("spec.timeout must be more than 0, and at most 24h")
+        raise _invalid_spec_error("spec.timeout must be more than 0, and at most 24h")
     return seconds
 
 
@@ -99,12 +99,12 @@ def wait_by_default(chart: HelmChart) -> str:
     return chart.status.wait_by_default or ("true" if chart.status.conditions else "false")
 
 
-def waits(chart: HelmChart) -> bool:
+def uses_wait_flag(chart: HelmChart) -> bool:
     """Tell whether helm runs with `--wait` for this HelmChart."""
     return (_wait_annotation(chart) or wait_by_default(chart)) == "true"
 
 
-def only_workloads(chart: HelmChart) -> bool:
+def judges_only_workloads(chart: HelmChart) -> bool:
     """Tell whether a HelmChart's Ready condition ignores PVCs and custom resources.
 
     `wherry.io/helm-wait: "false"` asks for that, since in some charts those never become ready.
@@ -115,11 +115,13 @@ def only_workloads(chart: HelmChart) -> bool:
 def _wait_annotation(chart: HelmChart) -> str | None:
     given = chart.metadata.annotations.get(WAIT)
     if given not in (None, "true", "false"):
-        raise _invalid(f'the annotation {WAIT} must be "true" or "false"')
+        raise _invalid_spec_error(f'the annotation {WAIT} must be "true" or "false"')
     return given
 
 
-def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> Inputs:
+def build_inputs(
+    chart: HelmChart, config: HelmChartConfigSpec, secrets: Mapping[str, Data]
+) -> HelmInputs:
     """Combine a HelmChart, its HelmChartConfig and their Secrets into helm's files and flags.
 
     `secrets` has the data of the `valuesSecrets` that exist, by name.
@@ -129,18 +131,18 @@ def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> I
     """
     spec = chart.spec
     if spec.helm_version not in ("", "v3", "v4"):
-        raise _invalid(f"spec.helmVersion: {spec.helm_version!r} is not supported")
-    values = [*_values(spec, secrets), *_values(config, secrets)]
+        raise _invalid_spec_error(f"spec.helmVersion: {spec.helm_version!r} is not supported")
+    values = [*_values_files(spec, secrets), *_values_files(config, secrets)]
     files = {f"values-{number}.yaml": text for number, (text, _) in enumerate(values)}
-    sets = [_set(key, value) for key, value in sorted(spec.set.items())]
+    sets = [_set_flag(key, value) for key, value in sorted(spec.set.items())]
     flags = [*(f"--values={name}" for name in files), *sets]
     if spec.chart_content:
         try:
             files[INLINE] = base64.b64decode("".join(spec.chart_content.split()), validate=True)
         except ValueError as error:
-            raise _invalid(f"spec.chartContent is not base64: {error}") from error
+            raise _invalid_spec_error(f"spec.chartContent is not base64: {error}") from error
     elif not spec.chart:
-        raise _invalid("spec.chart or spec.chartContent is required")
+        raise _invalid_spec_error("spec.chart or spec.chartContent is required")
 
     server_side = config.server_side or spec.server_side or "auto"
     force = spec.force_conflicts if config.force_conflicts is None else config.force_conflicts
@@ -152,15 +154,22 @@ def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> I
     source = (spec.chart, spec.version, spec.repo, spec.chart_content)
     counted = (
         (*source, sets, apply, policy or "reinstall"),
-        (spec.create_namespace, spec.take_ownership, timeout_s(spec), not only_workloads(chart)),
+        (
+            spec.create_namespace,
+            spec.take_ownership,
+            timeout_s(spec),
+            not judges_only_workloads(chart),
+        ),
         [text.hex() for text, counts in values if counts],
         chart.metadata.annotations.get(RETRY, ""),
     )
     digest = hashlib.sha256(orjson.dumps(counted)).hexdigest()[:32]
-    return Inputs(files, flags, apply, policy, digest)
+    return HelmInputs(files, flags, apply, policy, digest)
 
 
-def _values(settings: Settings, secrets: Mapping[str, Data]) -> Iterator[tuple[bytes, bool]]:
+def _values_files(
+    settings: HelmChartConfigSpec, secrets: Mapping[str, Data]
+) -> Iterator[tuple[bytes, bool]]:
     """Yield the content of each Helm values file, and whether a change triggers an upgrade."""
     if settings.values_content:
         yield settings.values_content.encode(), True
@@ -175,7 +184,7 @@ def _values(settings: Settings, secrets: Mapping[str, Data]) -> Iterator[tuple[b
                 raise BlockedError("MissingInput", f"valuesSecrets: Secret {entry.name!r} {what}")
 
 
-def _set(key: str, value: int | str) -> str:
+def _set_flag(key: str, value: int | str) -> str:
     if isinstance(value, int) or value.lower() in ("true", "false", "null"):
         return f"--set={key}={value}"
     # A comma would begin the next key, unless an odd number of backslashes stands before it.
@@ -183,7 +192,9 @@ def _set(key: str, value: int | str) -> str:
     return f"--set-string={key}={text}"
 
 
-def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -> Download:
+def plan_chart_download(
+    spec: HelmChartSpec, auth: Data, docker: Data, authorities: Sequence[str]
+) -> ChartDownload:
     """Return the files and the helm arguments that download a HelmChart's `spec.chart`.
 
     Args:
@@ -195,7 +206,7 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
     Raises:
         BlockedError: the chart is not named by a repository or a URL, or a Secret is unusable.
     """
-    repo, chart = _locate(spec)
+    repo, chart = _chart_location(spec)
     files = {AUTHORITIES: "\n".join([spec.repo_ca, *authorities]).encode()}
     tls = ["--insecure-skip-tls-verify"] if spec.insecure else []
     basic = {"username", "password"} <= auth.keys()
@@ -203,8 +214,10 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
         files |= {"tls.crt": auth["tls.crt"], "tls.key": auth["tls.key"]}
         tls += ["--cert-file=tls.crt", "--key-file=tls.key"]
     elif spec.auth_secret.name and not basic:
-        raise _invalid("authSecret needs the keys username and password, or tls.crt and tls.key")
-    logins = _logins(docker) if spec.docker_registry_secret.name else {}
+        raise _invalid_spec_error(
+            "authSecret needs the keys username and password, or tls.crt and tls.key"
+        )
+    logins = _registry_auths(docker) if spec.docker_registry_secret.name else {}
     add = ["repo", "add", *tls]
     if spec.auth_pass_credentials:
         add.append("--pass-credentials")
@@ -214,20 +227,24 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
         login = base64.b64encode(auth["username"] + b":" + auth["password"]).decode()
         logins[chart.split("/")[2]] = {"auth": login}
     elif basic:
-        raise _invalid("the password of authSecret needs spec.repo, or a chart at oci://")
+        raise _invalid_spec_error(
+            "the password of authSecret needs spec.repo, or a chart at oci://"
+        )
     files[REGISTRY_CONFIG] = orjson.dumps({"auths": logins})
     plain_http = ["--plain-http"] if spec.plain_http else []
     pull = ["pull", *tls, *plain_http, f"--version={spec.version}", "--"]
     if repo:
         add += ["--", "repo", repo]
-        return Download(files, add, auth.get("password", b""), [*pull, f"repo/{chart}"])
-    return Download(files, (), b"", [*pull, chart])
+        return ChartDownload(files, add, auth.get("password", b""), [*pull, f"repo/{chart}"])
+    return ChartDownload(files, (), b"", [*pull, chart])
 
 
-def _locate(spec: Spec) -> tuple[str, str]:
+def _chart_location(spec: HelmChartSpec) -> tuple[str, str]:
     """Return a HelmChart's (repository URL, chart name), or ("", chart URL)."""
     if "%{KUBERNETES_API}%" in spec.chart:
-        raise _invalid("spec.chart: the API server serves no charts; use spec.chartContent")
+        raise _invalid_spec_error(
+            "spec.chart: the API server serves no charts; use spec.chartContent"
+        )
     if re.match(r"(https?|oci)://", spec.chart):
         return "", spec.chart
     if re.match(r"https?://", spec.repo):
@@ -235,13 +252,15 @@ def _locate(spec: Spec) -> tuple[str, str]:
     if spec.repo.startswith("oci://"):
         return "", f"{spec.repo.removesuffix('/')}/{spec.chart}"
     if spec.repo:
-        raise _invalid("spec.repo must begin with https://, http:// or oci://")
+        raise _invalid_spec_error("spec.repo must begin with https://, http:// or oci://")
     if spec.chart.startswith("stable/"):
         return _STABLE, spec.chart.removeprefix("stable/")
-    raise _invalid("spec.chart needs spec.repo, or must begin with https://, http:// or oci://")
+    raise _invalid_spec_error(
+        "spec.chart needs spec.repo, or must begin with https://, http:// or oci://"
+    )
 
 
-def _logins(docker: Data) -> dict[str, object]:
+def _registry_auths(docker: Data) -> dict[str, object]:
     """Return `auths` from a Secret's `.dockerconfigjson`, and nothing else of that file.
 
     `credsStore` and `credHelpers` would name programs for helm to run.
@@ -249,8 +268,10 @@ def _logins(docker: Data) -> dict[str, object]:
     try:
         return dict(orjson.loads(docker[".dockerconfigjson"])["auths"])
     except (KeyError, TypeError, ValueError) as error:
-        raise _invalid("dockerRegistrySecret needs a key .dockerconfigjson with auths") from error
+        raise _invalid_spec_error(
+            "dockerRegistrySecret needs a key .dockerconfigjson with auths"
+        ) from error
 
 
-def _invalid(message: str) -> BlockedError:
+def _invalid_spec_error(message: str) -> BlockedError:
     return BlockedError("InvalidSpec", message)

@@ -12,13 +12,13 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from wherry.addons.helm import inputs
-from wherry.addons.helm.reconciler import Pass, read
+from wherry.addons.helm.reconciler import ChartReconciliation, read_helm_chart
 from wherry.addons.helm.views import (
     HELM_CHART,
     HELM_CHART_CONFIG,
     HelmChart,
     HelmChartConfig,
-    Settings,
+    HelmChartConfigSpec,
 )
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
@@ -78,27 +78,29 @@ class Controller:
         release = meta.labels.get("name") if meta.labels.get("owner") == "helm" else None
         for chart in caches[HELM_CHART].values():
             key = chart.metadata.key
-            if (chart.target, chart.metadata.name) == (meta.namespace, release):
+            if (chart.target_namespace, chart.metadata.name) == (meta.namespace, release):
                 # After an error the back-off decides: the failed step may have changed the record.
                 if key not in self._failing:
                     yield key
             elif chart.metadata.namespace == meta.namespace:
                 config, spec = caches[HELM_CHART_CONFIG].get(key), chart.spec
-                names = inputs.secret_names(chart, config.spec if config else Settings())
+                names = inputs.secret_names(chart, config.spec if config else HelmChartConfigSpec())
                 if meta.name in (*names, spec.auth_secret.name, spec.docker_registry_secret.name):
                     yield key
 
     async def reconcile(self, key: str, env: Environment) -> Result:  # noqa: ARG002
         """Take the release's next step."""
-        return Result([Run(key, partial(self._step, key))])
+        return Result([Run(key, partial(self._reconcile_chart, key))])
 
-    async def _step(self, key: str) -> Result:
+    async def _reconcile_chart(self, key: str) -> Result:
         share = self._shares.setdefault(key.split("/")[0], asyncio.Semaphore(NAMESPACE_WORKERS))
         async with share, self._places:
             try:
-                chart, again_s = await read(self._api, *key.split("/")), None
+                chart, again_s = await read_helm_chart(self._api, *key.split("/")), None
                 if chart is not None:
-                    again_s = await Pass(self._api, self._clock, self._events, chart).run()
+                    again_s = await ChartReconciliation(
+                        self._api, self._clock, self._events, chart
+                    ).run()
             except WherryError:
                 self._failing.add(key)
                 raise
@@ -108,9 +110,9 @@ class Controller:
 
 
 def _chart_keys(_caches: Caches, old: HelmChart | None, new: HelmChart | None) -> Iterator[str]:
-    def asked(chart: HelmChart | None) -> object:
+    def trigger_fields(chart: HelmChart | None) -> object:
         meta = chart and chart.metadata
         return meta and (meta.uid, meta.generation, meta.annotations, meta.deleting)
 
-    if (chart := new or old) and asked(old) != asked(new):
+    if (chart := new or old) and trigger_fields(old) != trigger_fields(new):
         yield chart.metadata.key

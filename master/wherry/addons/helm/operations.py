@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from wherry.addons.helm import inputs, release, server
-from wherry.addons.helm.account import Account
-from wherry.addons.helm.inputs import Inputs
-from wherry.addons.helm.program import KUBECONFIG, Helm, HelmError, confined
-from wherry.addons.helm.release import Record
-from wherry.addons.helm.views import BlockedError, Spec
+from wherry.addons.helm.account import ServiceAccountClient
+from wherry.addons.helm.inputs import HelmInputs
+from wherry.addons.helm.program import KUBECONFIG, Helm, HelmError, sandboxed_helm
+from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.views import BlockedError, HelmChartSpec
 from wherry.api.kinds import CONFIG_MAP, SECRET
 
 
-def deadline_s(spec: Spec) -> float:
+def deadline_s(spec: HelmChartSpec) -> float:
     """Return the seconds after which helm is killed: ten times `spec.timeout`, plus 300.
 
     helm's own timeout starts anew for each hook.
@@ -24,22 +24,24 @@ def deadline_s(spec: Spec) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class Operations:
+class ReleaseOperations:
     """helm's operations on one release.
 
     Each method raises `HelmError` if helm fails, and `BlockedError` if it was not run or ended.
     """
 
     helm: Helm
-    account: Account
-    records: Sequence[Record]
+    account: ServiceAccountClient
+    records: Sequence[ReleaseRecord]
 
-    async def prepare(self, given: Inputs) -> str:
+    async def prepare_chart(self, given: HelmInputs) -> str:
         """Fetch the chart, apply its CRDs (helm never upgrades them), and return its path."""
-        self.helm.give(given.files)
+        self.helm.write_input_files(given.files)
         try:
-            archive = inputs.INLINE if inputs.INLINE in given.files else await self._download()
-            definitions = await self._definitions("show", "crds", archive)
+            archive = (
+                inputs.INLINE if inputs.INLINE in given.files else await self._download_chart()
+            )
+            definitions = await self._read_crds("show", "crds", archive)
         except HelmError as error:
             raise BlockedError("ChartUnavailable", str(error)) from error
         if definitions:
@@ -47,89 +49,95 @@ class Operations:
             # fails for a chart which needs the cluster to render; then all definitions are applied.
             with contextlib.suppress(HelmError):
                 name = self.account.chart.metadata.name
-                used = await self._definitions(
+                used = await self._read_crds(
                     "template", name, archive, "--include-crds", *given.values
                 )
                 definitions = {key: used[key] for key in definitions if key in used}
-            await self.account.define(definitions)
+            await self.account.apply_crds(definitions)
         return archive
 
-    async def install(self, given: Inputs, archive: str) -> None:
+    async def install(self, given: HelmInputs, archive: str) -> None:
         """Run `helm install --replace`, which adopts the objects of earlier failed attempts.
 
         `helm upgrade` would run the upgrade hooks instead of the install hooks.
         """
         for record in self.records[:-1]:  # `helm install` has no --history-max
-            await self.account.forget(record)
+            await self.account.delete_record(record)
         create = ["--create-namespace"] if self.account.chart.spec.create_namespace else []
-        await self._deploy("install", given, archive, "--replace", *create)
+        await self._install_or_upgrade("install", given, archive, "--replace", *create)
 
-    async def upgrade(self, given: Inputs, archive: str) -> None:
+    async def upgrade(self, given: HelmInputs, archive: str) -> None:
         """Run `helm upgrade --reset-values`, first protecting the release's PVCs from deletion."""
-        await self._protect()
-        await self._deploy("upgrade", given, archive, "--reset-values")
+        await self._protect_from_deletion()
+        await self._install_or_upgrade("upgrade", given, archive, "--reset-values")
 
-    async def rollback(self, given: Inputs, number: int) -> None:
+    async def rollback(self, given: HelmInputs, number: int) -> None:
         """Run `helm rollback` to revision `number`, without waiting for its pods."""
-        await self._protect()
+        await self._protect_from_deletion()
         for record in self.records:
             if record.revision.number == number:
-                await self.account.keep_sizes(record)
-        await self._run("rollback", str(number), *given.apply)
+                await self.account.sync_manifest_pvc_sizes(record)
+        await self._run_helm("rollback", str(number), *given.apply)
 
     async def uninstall(self) -> None:
         """Run `helm uninstall`, but keep the release's PVCs, PersistentVolumes and Namespaces."""
         last = self.records[-1]
-        if last.kept():
-            await self.account.change(last, last.without_kept())
-        await self._run("uninstall", *(["--wait"] if inputs.waits(self.account.chart) else []))
+        if last.objects_to_keep():
+            await self.account.patch_record(last, last.drop_kept_objects_patch())
+        await self._run_helm(
+            "uninstall", *(["--wait"] if inputs.uses_wait_flag(self.account.chart) else [])
+        )
 
-    async def _definitions(self, *arguments: str) -> dict[str, dict[str, Any]]:
+    async def _read_crds(self, *arguments: str) -> dict[str, dict[str, Any]]:
         # Megabytes of YAML must not delay the renewal of the Lease.
-        return await asyncio.to_thread(release.definitions, await self.helm.run(*arguments))
+        return await asyncio.to_thread(release.parse_crds, await self.helm.run(*arguments))
 
-    async def _download(self) -> str:
-        spec, required = self.account.chart.spec, self.account.required
+    async def _download_chart(self) -> str:
+        spec, required = self.account.chart.spec, self.account.read_required_data
         authorities = await required(CONFIG_MAP, spec.repo_ca_config_map.name, "repoCAConfigMap")
-        download = inputs.download(
+        download = inputs.plan_chart_download(
             spec,
             await required(SECRET, spec.auth_secret.name, "authSecret"),
             await required(SECRET, spec.docker_registry_secret.name, "dockerRegistrySecret"),
             [text.decode() for text in authorities.values()],
         )
-        self.helm.give(download.files)
+        self.helm.write_input_files(download.files)
         if download.add:
             await self.helm.run(*download.add, stdin=download.password)
         return await self.helm.pull(download.pull)
 
-    async def _protect(self) -> None:
+    async def _protect_from_deletion(self) -> None:
         for record in self.records:
             if record is self.records[-1] or record.revision.status == "deployed":
-                await self.account.protect(record)
+                await self.account.set_keep_policy(record)
 
-    async def _deploy(self, verb: str, given: Inputs, archive: str, *flags: str) -> None:
+    async def _install_or_upgrade(
+        self, verb: str, given: HelmInputs, archive: str, *flags: str
+    ) -> None:
         chart = self.account.chart
         labels = f"{release.DIGEST}={given.digest},{release.OWNER}={chart.metadata.namespace}"
         arguments = [*flags, *given.values, *given.apply, f"--labels={labels}"]
         if chart.spec.take_ownership:
             arguments.append("--take-ownership")
-        if inputs.waits(chart):
+        if inputs.uses_wait_flag(chart):
             arguments.append("--wait")
-        await self._run(verb, archive, *arguments)
+        await self._run_helm(verb, archive, *arguments)
 
-    async def _run(self, verb: str, *arguments: str) -> None:
+    async def _run_helm(self, verb: str, *arguments: str) -> None:
         chart = self.account.chart
         timeout = f"--timeout={inputs.timeout_s(chart.spec):f}s"
         run = self.helm.run(
             verb, chart.metadata.name, *arguments, timeout, deadline_s=deadline_s(chart.spec)
         )
-        await server.while_ready(self.account.api, run)
+        await server.run_while_server_ready(self.account.api, run)
 
 
 @contextlib.asynccontextmanager
-async def operations(account: Account, records: Sequence[Record]) -> AsyncIterator[Operations]:
-    """Yield `Operations` for the HelmChart's release, with a confined helm and a kubeconfig."""
-    with confined(driver=account.chart.spec.driver, direct=account.address) as helm:
+async def open_operations(
+    account: ServiceAccountClient, records: Sequence[ReleaseRecord]
+) -> AsyncIterator[ReleaseOperations]:
+    """Yield `ReleaseOperations` for the HelmChart's release, with a confined helm and a kubeconfig."""
+    with sandboxed_helm(driver=account.chart.spec.driver, direct=account.address) as helm:
         await helm.check_version()
-        helm.give({KUBECONFIG: account.kubeconfig, inputs.AUTHORITIES: b""})
-        yield Operations(helm, account, records)
+        helm.write_input_files({KUBECONFIG: account.kubeconfig, inputs.AUTHORITIES: b""})
+        yield ReleaseOperations(helm, account, records)

@@ -17,7 +17,7 @@ from typing import Final
 from wherry.addons.helm.inputs import AUTHORITIES, REGISTRY_CONFIG
 from wherry.addons.helm.views import BlockedError
 from wherry.system import confine
-from wherry.system.jail import HOME, Jail, jail, proxies, system_authorities
+from wherry.system.jail import HOME, Jail, proxy_environment, system_ca_bundle, temporary_jail
 
 KUBECONFIG: Final = "kubeconfig"
 _GET: Final = "install Helm 4 (conda-forge: kubernetes-helm) into /usr/local/bin on every master"
@@ -32,18 +32,18 @@ class HelmError(BlockedError):
 
 
 class Helm:
-    """Runs the program helm in an isolated root directory; `confined` creates instances."""
+    """Runs the program helm in an isolated root directory; `sandboxed_helm` creates instances."""
 
     def __init__(self, place: Jail, environment: Mapping[str, str]) -> None:
         self._jail = place
         self._program = place.program
         self._environment = environment
 
-    def give(self, files: Mapping[str, bytes]) -> None:
+    def write_input_files(self, files: Mapping[str, bytes]) -> None:
         """Write `files` to helm's working directory; the CA bundle gets the system's CAs too."""
         for name, data in files.items():
-            system = system_authorities() if name == AUTHORITIES else b""
-            self._jail.give(name, system + data)
+            system = system_ca_bundle() if name == AUTHORITIES else b""
+            self._jail.add_file(name, system + data)
 
     async def pull(self, arguments: Sequence[str]) -> str:
         """Run `helm pull ...`, and return the path at which helm finds the archive."""
@@ -77,16 +77,16 @@ class Helm:
         if status == confine.FAILED:
             raise BlockedError(
                 "CannotConfine",
-                f"{self._program} cannot run in a chroot ({_error(err)}): it must be linked "
+                f"{self._program} cannot run in a chroot ({_read_error_message(err)}): it must be linked "
                 "statically and executable by all, and the master needs root or user namespaces",
             )
         if status:
-            raise HelmError(_error(err) or f"helm exited with status {status}")
+            raise HelmError(_read_error_message(err) or f"helm exited with status {status}")
         return out.read_text(errors="replace")
 
 
 @contextlib.contextmanager
-def confined(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
+def sandboxed_helm(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
     """Yield a `Helm` that runs in a temporary root directory, which is removed afterwards.
 
     Args:
@@ -102,7 +102,7 @@ def confined(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
     if (program := shutil.which("helm")) is None:
         raise BlockedError("HelmMissing", f"helm is not on the PATH of {host}; {_GET}")
     try:
-        with jail(program) as place:
+        with temporary_jail(program) as place:
             yield Helm(place, _environment(driver, direct))
     except OSError as error:
         raise BlockedError("CannotRun", f"helm cannot run on {host}: {error}") from error
@@ -110,8 +110,8 @@ def confined(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
 
 def _environment(driver: str, direct: str) -> dict[str, str]:
     return {
-        **proxies(),
-        "NO_PROXY": f"{proxies()['NO_PROXY']},{direct}",
+        **proxy_environment(),
+        "NO_PROXY": f"{proxy_environment()['NO_PROXY']},{direct}",
         "HOME": HOME,
         "KUBECONFIG": f"/input/{KUBECONFIG}",
         "SSL_CERT_FILE": f"/input/{AUTHORITIES}",
@@ -121,7 +121,7 @@ def _environment(driver: str, direct: str) -> dict[str, str]:
     }
 
 
-def _error(path: Path) -> str:
+def _read_error_message(path: Path) -> str:
     """Return helm's error from its stderr file `path`, without the warnings before it.
 
     If there is no "Error:" line, as after a crash, return the start of the file.

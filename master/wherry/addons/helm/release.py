@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.addons.helm.views import BlockedError, Stored
+from wherry.addons.helm.views import BlockedError, DataObject
 from wherry.api import kinds, yaml_text
 from wherry.api.errors import InvalidQuantityError, UnreadableError
 from wherry.api.kinds import Kind
@@ -41,7 +41,7 @@ _MAX_BYTES: Final = 128 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Revision:
+class ReleaseRevision:
     """The number, status and origin of a Helm revision, from the labels of its stored record."""
 
     number: int
@@ -52,7 +52,7 @@ class Revision:
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class ChartSummary:
     """The columns CHART and APP VERSION of `helm list`."""
 
     chart: str
@@ -60,7 +60,7 @@ class Summary:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class ReleaseObject:
     """The identity of one object in a Helm release; `namespace` defaults to the release's."""
 
     api_version: str
@@ -73,22 +73,22 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ReleaseRecord:
     """The Secret or ConfigMap in which helm stores one revision of a release.
 
     It has the labels `owner=helm` and `version=NUMBER`.
     """
 
     kind: Kind
-    stored: Stored
+    stored: DataObject
 
     @property
-    def revision(self) -> Revision:
+    def revision(self) -> ReleaseRevision:
         """Return the Helm revision's number, status and digest, read from the labels."""
         meta = self.stored.metadata
         labels, modified = meta.labels, meta.labels.get("modifiedAt", "")
         created_s = parse_time(meta.creation_timestamp) if meta.creation_timestamp else 0.0
-        return Revision(
+        return ReleaseRevision(
             int(labels["version"]),
             labels.get("status", ""),
             labels.get(DIGEST, ""),
@@ -96,39 +96,41 @@ class Record:
             max(created_s, int(modified) if modified.isdecimal() else 0),
         )
 
-    def summary(self) -> Summary:
+    def summary(self) -> ChartSummary:
         """Return the revision's chart and app version, as `helm list` shows them."""
         try:
-            chart = self._read()["chart"]["metadata"]
-            return Summary(f"{chart['name']}-{chart['version']}", str(chart.get("appVersion", "")))
+            chart = self._decode_release()["chart"]["metadata"]
+            return ChartSummary(
+                f"{chart['name']}-{chart['version']}", str(chart.get("appVersion", ""))
+            )
         except (AttributeError, KeyError, TypeError) as error:
-            raise self._damaged(error) from error
+            raise self._damaged_record_error(error) from error
 
-    def as_failed(self) -> dict[str, Any]:
+    def mark_failed_patch(self) -> dict[str, Any]:
         """Return a merge patch that marks a pending revision as failed, after helm has died."""
-        release = self._read()
+        release = self._decode_release()
         release["info"] |= {"status": "failed", "description": "Interrupted"}
-        return self._patch(release, status="failed")
+        return self._encode_as_patch(release, status="failed")
 
-    def without_kept(self) -> dict[str, Any]:
+    def drop_kept_objects_patch(self) -> dict[str, Any]:
         """Return a merge patch that drops PVCs, PVs and Namespaces from the stored manifest.
 
         `helm uninstall` then leaves those objects alone.
         """
-        release = self._read()
+        release = self._decode_release()
         parts = _SEPARATOR.split(release["manifest"])
-        release["manifest"] = "---".join(part for part in parts if not any(_kept(part)))
-        return self._patch(release)
+        release["manifest"] = "---".join(part for part in parts if not any(_objects_to_keep(part)))
+        return self._encode_as_patch(release)
 
-    def kept(self) -> list[tuple[Kind, str, str]]:
+    def objects_to_keep(self) -> list[tuple[Kind, str, str]]:
         """Return kind, namespace and name of the revision's claims, volumes and namespaces."""
         return [
             (kind, (namespace or self.stored.metadata.namespace) if kind.namespaced else "", name)
-            for part in _SEPARATOR.split(self._read()["manifest"])
-            for kind, namespace, name in _kept(part)
+            for part in _SEPARATOR.split(self._decode_release()["manifest"])
+            for kind, namespace, name in _objects_to_keep(part)
         ]
 
-    def with_sizes(self, sizes: Mapping[tuple[str, str], str]) -> dict[str, Any] | None:
+    def grow_pvcs_patch(self, sizes: Mapping[tuple[str, str], str]) -> dict[str, Any] | None:
         """Return a merge patch that grows the PVCs in the stored manifest to at least `sizes`.
 
         The result is None if no claim is smaller.
@@ -136,48 +138,59 @@ class Record:
         Args:
             sizes: The requested storage by a claim's namespace and name.
         """
-        release = self._read()
+        release = self._decode_release()
         parts = _SEPARATOR.split(release["manifest"])
-        grown = [self._grown(part, sizes) for part in parts]
-        return None if grown == parts else self._patch(release | {"manifest": "---".join(grown)})
+        grown = [self._grow_pvcs_in_document(part, sizes) for part in parts]
+        return (
+            None
+            if grown == parts
+            else self._encode_as_patch(release | {"manifest": "---".join(grown)})
+        )
 
-    def objects(self) -> list[Member]:
+    def objects(self) -> list[ReleaseObject]:
         """Return the Helm revision's objects, except hooks, ConfigMaps, Secrets and CRDs."""
-        parts = _SEPARATOR.split(self._read()["manifest"])
+        parts = _SEPARATOR.split(self._decode_release()["manifest"])
         return [
-            self._member(o) for part in parts if not _BULKY.search(part) for o in _objects(part)
+            self._object_identity(o)
+            for part in parts
+            if not _BULKY.search(part)
+            for o in _parse_objects(part)
         ]
 
-    def ran_hooks(self) -> bool:
+    def has_started_hooks(self) -> bool:
         """Tell whether helm has begun a hook for this revision."""
-        return bool(self._started())
+        return bool(self._started_hook_manifests())
 
-    def started_hooks(self) -> list[Member]:
+    def started_hooks(self) -> list[ReleaseObject]:
         """Return the objects of the hooks that helm has started for this revision.
 
         An object with only `generateName` is left out, since it cannot be found again.
         """
-        members = (self._member(obj) for text in self._started() for obj in _objects(text))
+        members = (
+            self._object_identity(obj)
+            for text in self._started_hook_manifests()
+            for obj in _parse_objects(text)
+        )
         return [each for each in members if each.name]
 
-    def _started(self) -> list[str]:
-        hooks = self._read().get("hooks") or ()
+    def _started_hook_manifests(self) -> list[str]:
+        hooks = self._decode_release().get("hooks") or ()
         try:
             return [str(h["manifest"]) for h in hooks if (h.get("last_run") or {}).get("phase")]
         except (AttributeError, KeyError, TypeError) as error:
-            raise self._damaged(error) from error
+            raise self._damaged_record_error(error) from error
 
-    def _member(self, obj: Mapping[str, Any]) -> Member:
+    def _object_identity(self, obj: Mapping[str, Any]) -> ReleaseObject:
         meta = obj["metadata"]
         namespace = str(meta.get("namespace") or self.stored.metadata.namespace)
         name = str(meta.get("name", ""))
-        return Member(str(obj.get("apiVersion")), str(obj.get("kind")), namespace, name)
+        return ReleaseObject(str(obj.get("apiVersion")), str(obj.get("kind")), namespace, name)
 
-    def _grown(self, document: str, sizes: Mapping[tuple[str, str], str]) -> str:
+    def _grow_pvcs_in_document(self, document: str, sizes: Mapping[tuple[str, str], str]) -> str:
         claim = kinds.PERSISTENT_VOLUME_CLAIM.kind
-        objects, changed = _objects(document) if claim in document else [], False
+        objects, changed = _parse_objects(document) if claim in document else [], False
         for obj in objects:
-            member = self._member(obj)
+            member = self._object_identity(obj)
             if member.kind == claim and (size := sizes.get((member.namespace, member.name))):
                 with contextlib.suppress(InvalidQuantityError, KeyError, TypeError):
                     requests = obj["spec"]["resources"]["requests"]
@@ -191,7 +204,7 @@ class Record:
         )
         return "---".join(texts)
 
-    def _read(self) -> dict[str, Any]:
+    def _decode_release(self) -> dict[str, Any]:
         try:
             data = base64.b64decode(self.stored.data["release"])
             if self.kind == kinds.SECRET:
@@ -200,14 +213,14 @@ class Record:
             manifest = str(release.get("manifest", ""))
             return {**release, "info": dict(release["info"]), "manifest": manifest}
         except (AttributeError, KeyError, TypeError, ValueError, zlib.error) as error:
-            raise self._damaged(error) from error
+            raise self._damaged_record_error(error) from error
 
-    def _damaged(self, error: Exception) -> BlockedError:
+    def _damaged_record_error(self, error: Exception) -> BlockedError:
         where = f"{self.kind.kind} {self.stored.metadata.key}"
         message = f"helm's record {where} cannot be read ({error!r}); restore or delete it"
         return BlockedError("DamagedRelease", message)
 
-    def _patch(self, release: dict[str, Any], **labels: str) -> dict[str, Any]:
+    def _encode_as_patch(self, release: dict[str, Any], **labels: str) -> dict[str, Any]:
         data = base64.b64encode(gzip.compress(orjson.dumps(release), mtime=0))
         if self.kind == kinds.SECRET:
             data = base64.b64encode(data)
@@ -215,7 +228,7 @@ class Record:
         return {"metadata": meta, "data": {"release": data.decode()}}
 
 
-def definitions(manifest: str) -> dict[str, dict[str, Any]]:
+def parse_crds(manifest: str) -> dict[str, dict[str, Any]]:
     """Return the CustomResourceDefinitions in helm's output, by name.
 
     Raises:
@@ -226,19 +239,19 @@ def definitions(manifest: str) -> dict[str, dict[str, Any]]:
         str(obj["metadata"].get("name", "")): obj
         for part in _SEPARATOR.split(manifest)
         if kind in part
-        for obj in _objects(part)
+        for obj in _parse_objects(part)
         if obj.get("kind") == kind
     }
 
 
-def _kept(document: str) -> Iterator[tuple[Kind, str, str]]:
-    for obj in _objects(document) if _MAY_BE_KEPT.search(document) else ():
+def _objects_to_keep(document: str) -> Iterator[tuple[Kind, str, str]]:
+    for obj in _parse_objects(document) if _MAY_BE_KEPT.search(document) else ():
         if obj.get("apiVersion") == "v1" and (kind := _KEPT.get(str(obj.get("kind")))):
             meta = obj["metadata"]
             yield kind, str(meta.get("namespace") or ""), str(meta.get("name", ""))
 
 
-def _objects(document: str) -> list[dict[str, Any]]:
+def _parse_objects(document: str) -> list[dict[str, Any]]:
     """Parse a YAML `document` into a list of its one object, or of the items of a List."""
     try:
         value, _ = yaml_text.decode(document.encode())

@@ -14,7 +14,7 @@ from typing import Final
 import orjson
 
 from wherry.addons.helm.program import HelmError
-from wherry.addons.helm.views import BlockedError, Stored
+from wherry.addons.helm.views import BlockedError, DataObject
 from wherry.api import kinds, yaml_text
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.objects import Decoder
@@ -31,7 +31,7 @@ _BROKEN: Final = r'[^"]*": [^"]*(connection re|broken pipe|EOF|http2: |i/o timeo
 """What follows the server's URL in an error of Go's HTTP client."""
 _WITHOUT_STORE: Final = ("the store is away", "the store did not confirm the write")
 """Phrases in the errors of an API server that has lost its store."""
-_decode = Decoder(Stored)
+_decode = Decoder(DataObject)
 
 
 class ServerLostError(BlockedError):
@@ -43,7 +43,7 @@ class ServerLostError(BlockedError):
         )
 
 
-async def listed(api: Api) -> list[str]:
+async def list_server_urls(api: Api) -> list[str]:
     """Return the URLs of the API servers; a dead one stays listed for a while."""
     endpoints = orjson.loads(await api.get(kinds.ENDPOINTS, "kubernetes", "default"))
     if subsets := endpoints.get("subsets"):
@@ -55,7 +55,7 @@ async def listed(api: Api) -> list[str]:
     return [kubeconfig["clusters"][0]["cluster"]["server"]]
 
 
-async def first_ready(configs: Sequence[ClientConfig]) -> ClientConfig:
+async def first_ready_server(configs: Sequence[ClientConfig]) -> ClientConfig:
     """Return the first of `configs` whose API server passes `/readyz`.
 
     A server that merely accepts connections may not serve the custom resources yet.
@@ -66,7 +66,7 @@ async def first_ready(configs: Sequence[ClientConfig]) -> ClientConfig:
     tried = []
     for config in configs:
         async with RestApi(config) as api:
-            if not (failure := await _probe(api)):
+            if not (failure := await _probe_readyz(api)):
                 return config
         tried.append(f"{config.server}: {failure}")
     raise BlockedError(
@@ -76,7 +76,7 @@ async def first_ready(configs: Sequence[ClientConfig]) -> ClientConfig:
     )
 
 
-async def while_ready(api: RestApi, run: Awaitable[object]) -> None:
+async def run_while_server_ready(api: RestApi, run: Awaitable[object]) -> None:
     """Await a run of helm against the server of `api`, and cancel it if that server is lost.
 
     Raises:
@@ -86,34 +86,36 @@ async def while_ready(api: RestApi, run: Awaitable[object]) -> None:
     server = api.config.server
     try:
         async with asyncio.TaskGroup() as group:
-            watching = group.create_task(_watch(api))
+            watching = group.create_task(_wait_until_server_lost(api))
             await run
             watching.cancel()
     except ExceptionGroup as errors:
         error = errors.exceptions[0]
     else:
         return
-    if isinstance(error, HelmError) and (blames_server(str(error), server) or await _probe(api)):
+    if isinstance(error, HelmError) and (
+        is_server_outage_error(str(error), server) or await _probe_readyz(api)
+    ):
         raise ServerLostError(server, str(error)) from error
     raise error
 
 
-def blames_server(error: str, server: str) -> bool:
+def is_server_outage_error(error: str, server: str) -> bool:
     """Tell whether helm's `error` shows that the API `server` or its store was unavailable."""
     broken = re.search(re.escape(server) + _BROKEN, error) is not None
     return broken or any(text in error for text in _WITHOUT_STORE)
 
 
-async def _watch(api: RestApi) -> None:
+async def _wait_until_server_lost(api: RestApi) -> None:
     failures, failure = 0, ""
     while failures < _FAILURE_THRESHOLD:
         await asyncio.sleep(_PERIOD_S)
-        failure = await _probe(api)
+        failure = await _probe_readyz(api)
         failures = failures + 1 if failure else 0
     raise ServerLostError(api.config.server, failure)
 
 
-async def _probe(api: RestApi) -> str:
+async def _probe_readyz(api: RestApi) -> str:
     """Probe an API server's `/readyz`; return why it is not ready, or "" if it is."""
     try:
         async with asyncio.timeout(_ANSWER_S):

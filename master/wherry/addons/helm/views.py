@@ -20,7 +20,7 @@ class BlockedError(WherryError):
         self.reason = reason
 
 
-class Reference(View, frozen=True, kw_only=True):
+class LocalReference(View, frozen=True, kw_only=True):
     """Names an object in the HelmChart's namespace."""
 
     name: str = ""
@@ -34,7 +34,7 @@ class ValuesSecret(View, frozen=True, kw_only=True):
     ignore_updates: bool = False
 
 
-class Settings(View, frozen=True, kw_only=True):
+class HelmChartConfigSpec(View, frozen=True, kw_only=True):
     """The spec of a HelmChartConfig, whose fields a HelmChart has too."""
 
     values: Any = None
@@ -45,7 +45,7 @@ class Settings(View, frozen=True, kw_only=True):
     force_conflicts: bool | None = None
 
 
-class Spec(Settings, frozen=True, kw_only=True):
+class HelmChartSpec(HelmChartConfigSpec, frozen=True, kw_only=True):
     """The spec of a HelmChart."""
 
     chart: str = ""
@@ -61,10 +61,12 @@ class Spec(Settings, frozen=True, kw_only=True):
     driver: str = "secret"
     helm_version: str = ""
     repo_ca: str = msgspec.field(default="", name="repoCA")
-    repo_ca_config_map: Reference = msgspec.field(default=Reference(), name="repoCAConfigMap")
-    auth_secret: Reference = Reference()
+    repo_ca_config_map: LocalReference = msgspec.field(
+        default=LocalReference(), name="repoCAConfigMap"
+    )
+    auth_secret: LocalReference = LocalReference()
     auth_pass_credentials: bool = False
-    docker_registry_secret: Reference = Reference()
+    docker_registry_secret: LocalReference = LocalReference()
     insecure: bool = msgspec.field(default=False, name="insecureSkipTLSVerify")
     plain_http: bool = msgspec.field(default=False, name="plainHTTP")
     job_image: str = ""
@@ -72,7 +74,7 @@ class Spec(Settings, frozen=True, kw_only=True):
     security_context: Any = None
 
 
-class Status(View, frozen=True, kw_only=True):
+class HelmChartStatus(View, frozen=True, kw_only=True):
     """A HelmChart's status, which tells the next leader about earlier attempts.
 
     The CRD in `manifests/` describes the fields.
@@ -100,11 +102,11 @@ class HelmChart(View, frozen=True, kw_only=True):
     """A HelmChart object, which asks for a Helm release of the same name."""
 
     metadata: ObjectMeta = ObjectMeta()
-    spec: Spec = Spec()
-    status: Status = Status()
+    spec: HelmChartSpec = HelmChartSpec()
+    status: HelmChartStatus = HelmChartStatus()
 
     @property
-    def target(self) -> str:
+    def target_namespace(self) -> str:
         """Return the Helm release's namespace: `targetNamespace`, else the HelmChart's own."""
         return self.spec.target_namespace or self.metadata.namespace
 
@@ -113,10 +115,10 @@ class HelmChartConfig(View, frozen=True, kw_only=True):
     """More settings for the HelmChart of the same namespace and name."""
 
     metadata: ObjectMeta = ObjectMeta()
-    spec: Settings = Settings()
+    spec: HelmChartConfigSpec = HelmChartConfigSpec()
 
 
-class Stored(View, frozen=True, kw_only=True):
+class DataObject(View, frozen=True, kw_only=True):
     """The `metadata` and `data` of a Secret or ConfigMap; Secret values stay in base64."""
 
     metadata: ObjectMeta = ObjectMeta()

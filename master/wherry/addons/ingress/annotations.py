@@ -12,19 +12,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, syntax, variables
-from wherry.addons.ingress.authentication import basic_auth, forward_auth
-from wherry.addons.ingress.cluster import Cluster
-from wherry.addons.ingress.foreign import PREFIX, Foreign, parse_foreign
-from wherry.addons.ingress.reader import Reader, one_of
+from wherry.addons.ingress.authentication import parse_basic_auth, parse_forward_auth
+from wherry.addons.ingress.cluster import IngressClusterView
+from wherry.addons.ingress.foreign import PREFIX, ForeignAnnotations, parse_foreign
+from wherry.addons.ingress.reader import AnnotationReader, choice_parser
 from wherry.addons.ingress.table import (
     ALL,
     MAX_HEADER_BYTES,
-    Action,
     Cors,
-    Field,
+    FieldMatch,
     HeaderChange,
     Redirect,
-    Rewrite,
+    RoutingAction,
+    UrlRewrite,
 )
 from wherry.api.objects import ObjectMeta
 
@@ -55,16 +55,16 @@ class Canary:
     """
 
     below: int
-    always: Field | None
-    never: Field | None
+    always: FieldMatch | None
+    never: FieldMatch | None
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class AnnotationOptions:
     """An Ingress's parsed annotations for one host; `warnings` are (reason, message) pairs."""
 
-    action: Action
-    foreign: Foreign
+    action: RoutingAction
+    foreign: ForeignAnnotations
     regex: bool = False
     ssl_redirect: bool = False
     app_root: str = ""
@@ -72,31 +72,38 @@ class Options:
     warnings: tuple[tuple[str, str], ...] = ()
 
 
-def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
+def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> AnnotationOptions:
     """Parse the ingress-nginx annotations of an Ingress, for its rules with `host`.
 
     If an access restriction is invalid or unsupported, the Ingress answers 503, or gets no requests
     if it is a canary.
     """
-    take, foreign = Reader(meta.annotations), parse_foreign(meta.annotations)
-    regex = take.flag("use-regex") or bool(take.left.get("rewrite-target"))
-    canary = _canary(take) if take.flag("canary") else None
-    ssl_redirect = take.flag("ssl-redirect", default=foreign.may_redirect and not foreign.http_only)
-    app_root = take("app-root", syntax.target, "")
+    take, foreign = AnnotationReader(meta.annotations), parse_foreign(meta.annotations)
+    regex = take.parse_boolean("use-regex") or bool(take.left.get("rewrite-target"))
+    canary = _parse_canary(take) if take.parse_boolean("canary") else None
+    ssl_redirect = take.parse_boolean(
+        "ssl-redirect", default=foreign.may_redirect and not foreign.http_only
+    )
+    app_root = take("app-root", syntax.validate_redirect_target, "")
     try:
-        action = _redirected(take, _protected(take, _tuned(take), meta.namespace, host, cluster))
-        refusals = foreign.refusals + _unsupported(take.left)
+        action = _apply_redirects(
+            take,
+            _apply_access_control(take, _parse_proxy_settings(take), meta.namespace, host, cluster),
+        )
+        refusals = foreign.refusals + _unsupported_annotations(take.left)
     except ValueError as error:
-        action, refusals = Action(), [str(error)]
+        action, refusals = RoutingAction(), [str(error)]
     if refusals:
         why = ("InvalidAnnotation", f"{'; '.join(refusals)}; the Ingress is not served")
         canary = canary and Canary(0, None, None)
-        return Options(Action(status=503), foreign, regex, canary=canary, warnings=(why,))
+        return AnnotationOptions(
+            RoutingAction(status=503), foreign, regex, canary=canary, warnings=(why,)
+        )
     ignored = [PREFIX + name for name, value in sorted(take.left.items()) if value]
     ignored += foreign.ignored
     problems = [f"no effect: {', '.join(ignored)}"] if ignored else []
     problems += take.invalid
-    return Options(
+    return AnnotationOptions(
         action=replace(action, https_only=action.https_only or foreign.https_only),
         foreign=foreign,
         regex=regex,
@@ -107,72 +114,82 @@ def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
     )
 
 
-def _unsupported(left: Mapping[str, str]) -> list[str]:
+def _unsupported_annotations(left: Mapping[str, str]) -> list[str]:
     if syntax.is_off(left.get("auth-tls-verify-client") or "on"):
         left = {name: value for name, value in left.items() if not name.startswith("auth-tls-")}
     asked = (name for name, value in sorted(left.items()) if not syntax.is_off(value))
     return [f"{PREFIX}{name} is not supported" for name in asked if _PROTECTING.fullmatch(name)]
 
 
-def _protected(take: Reader, action: Action, namespace: str, host: str, cluster: Cluster) -> Action:
+def _apply_access_control(
+    take: AnnotationReader,
+    action: RoutingAction,
+    namespace: str,
+    host: str,
+    cluster: IngressClusterView,
+) -> RoutingAction:
     newer = bool(take.left.get("allowlist-source-range"))
-    older = take.guard("whitelist-source-range", syntax.ranges, (), needed=not newer)
+    older = take.parse_strictly("whitelist-source-range", syntax.parse_cidrs, (), needed=not newer)
     return replace(
         action,
-        https_only=take.guard("force-ssl-redirect", syntax.boolean, default=False),
-        allow=take.guard("allowlist-source-range", syntax.ranges, older, needed=not older),
-        deny=take.guard("denylist-source-range", syntax.ranges, ()),
-        requests_per_s=take.guard("limit-rps", _number, 0),
-        requests_per_min=take.guard("limit-rpm", _number, 0),
-        requests_at_once=take.guard("limit-connections", _number, 0),
-        auth=basic_auth(take, namespace, cluster),
-        forward=forward_auth(take, namespace, host, cluster),
-        satisfy_any=take("satisfy", one_of("all", "any"), "all") == "any",
+        https_only=take.parse_strictly("force-ssl-redirect", syntax.parse_boolean, default=False),
+        allow=take.parse_strictly(
+            "allowlist-source-range", syntax.parse_cidrs, older, needed=not older
+        ),
+        deny=take.parse_strictly("denylist-source-range", syntax.parse_cidrs, ()),
+        requests_per_s=take.parse_strictly("limit-rps", _parse_integer, 0),
+        requests_per_min=take.parse_strictly("limit-rpm", _parse_integer, 0),
+        requests_at_once=take.parse_strictly("limit-connections", _parse_integer, 0),
+        auth=parse_basic_auth(take, namespace, cluster),
+        forward=parse_forward_auth(take, namespace, host, cluster),
+        satisfy_any=take("satisfy", choice_parser("all", "any"), "all") == "any",
     )
 
 
-def _tuned(take: Reader) -> Action:
-    protocols = one_of("http", "https", "grpc", "grpcs", "auto_http")
+def _parse_proxy_settings(take: AnnotationReader) -> RoutingAction:
+    protocols = choice_parser("http", "https", "grpc", "grpcs", "auto_http")
     protocol = take("backend-protocol", protocols, "http")
-    sticky = take("affinity", one_of("cookie"), "")
-    silence_s = max(take(f"proxy-{way}-timeout", _seconds, 0) for way in ("read", "send"))
+    sticky = take("affinity", choice_parser("cookie"), "")
+    silence_s = max(take(f"proxy-{way}-timeout", _parse_seconds, 0) for way in ("read", "send"))
     headers = {
-        "Host": take("upstream-vhost", _authority, ""),
-        "X-Forwarded-Prefix": take("x-forwarded-prefix", syntax.line, ""),
+        "Host": take("upstream-vhost", _parse_host_and_port, ""),
+        "X-Forwarded-Prefix": take("x-forwarded-prefix", syntax.validate_single_line, ""),
     }
-    return Action(
-        body_bytes=take("proxy-body-size", _size, 0),
-        header_bytes=min(take("proxy-buffer-size", _size, 0), MAX_HEADER_BYTES),
-        cors=_cors(take) if take.flag("enable-cors") else None,
-        request_headers=_setting(headers),
-        cookie=take("session-cookie-name", syntax.name, "INGRESSCOOKIE") if sticky else "",
+    return RoutingAction(
+        body_bytes=take("proxy-body-size", _parse_size, 0),
+        header_bytes=min(take("proxy-buffer-size", _parse_size, 0), MAX_HEADER_BYTES),
+        cors=_parse_cors(take) if take.parse_boolean("enable-cors") else None,
+        request_headers=_set_header_changes(headers),
+        cookie=take("session-cookie-name", syntax.validate_field_name, "INGRESSCOOKIE")
+        if sticky
+        else "",
         tls=protocol.endswith("s"),
         http2=protocol.startswith("grpc"),
-        connect_ms=1000 * take("proxy-connect-timeout", _seconds, 0),
+        connect_ms=1000 * take("proxy-connect-timeout", _parse_seconds, 0),
         silence_ms=1000 * silence_s,
     )
 
 
-def _redirected(take: Reader, action: Action) -> Action:
+def _apply_redirects(take: AnnotationReader, action: RoutingAction) -> RoutingAction:
     """Return `action` with the `rewrite-target` and redirect annotations applied.
 
     An invalid one raises `ValueError`, because ignoring it could expose other paths of the backend.
     """
-    rewrite, redirect = take.guard("rewrite-target", _rewrite, (None, None))
+    rewrite, redirect = take.parse_strictly("rewrite-target", _parse_rewrite_target, (None, None))
     for kind, usual in (("permanent", 301), ("temporal", 302)):
-        if location := take.guard(f"{kind}-redirect", syntax.target, ""):
-            code = take(f"{kind}-redirect-code", _code, usual)
+        if location := take.parse_strictly(f"{kind}-redirect", syntax.validate_redirect_target, ""):
+            code = take(f"{kind}-redirect-code", _parse_redirect_code, usual)
             rewrite, redirect = None, Redirect(code=code, location=location)
     return replace(action, rewrite=rewrite, redirect=redirect)
 
 
-def _rewrite(text: str) -> tuple[Rewrite | None, Redirect | None]:
+def _parse_rewrite_target(text: str) -> tuple[UrlRewrite | None, Redirect | None]:
     """Parse `rewrite-target` into a rewrite, and a redirect if it is a URL, as in nginx.
 
     The rewrite's pattern is left empty for the caller to fill in.
     """
-    spelled = variables.template(
-        syntax.checked(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
+    spelled = variables.normalize_variables(
+        syntax.require_match(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
     )
     origin = re.match(r"(?:https?|\$\{scheme\})://(?:\$\{(?:http_)?host\}|[\w.:\[\]-])+", spelled)
     if not origin and re.match(r"[\w${}]+://", spelled):
@@ -184,69 +201,71 @@ def _rewrite(text: str) -> tuple[Rewrite | None, Redirect | None]:
         raise ValueError("a path may have only the variables $1 to $9, $uri and $host")
     rooted = path if path.startswith(("\\", "${uri}")) else f"/{path.removeprefix('/')}"
     redirect = Redirect(code=302, location=origin[0] + "${request_uri}") if origin else None
-    return Rewrite("", rooted, query if mark else None), redirect
+    return UrlRewrite("", rooted, query if mark else None), redirect
 
 
-def _cors(take: Reader) -> Cors | None:
+def _parse_cors(take: AnnotationReader) -> Cors | None:
     """Parse the `cors-*` annotations; return None if `cors-allow-origin` is invalid.
 
     No CORS header is sent then, so browsers let no other site read the responses.
     """
     origins = take(
-        "cors-allow-origin", _origins, None if take.left.get("cors-allow-origin") else ""
+        "cors-allow-origin", _parse_cors_origins, None if take.left.get("cors-allow-origin") else ""
     )
-    headers = {name: take(f"cors-{name}", _one_line, default) for name, default in _CORS.items()}
-    if take.flag("cors-allow-credentials", default=True):
+    headers = {
+        name: take(f"cors-{name}", _parse_one_line, default) for name, default in _CORS.items()
+    }
+    if take.parse_boolean("cors-allow-credentials", default=True):
         headers["allow-credentials"] = "true"
     named = {f"access-control-{name}": value for name, value in headers.items()}
-    return None if origins is None else Cors(origins, _setting(named))
+    return None if origins is None else Cors(origins, _set_header_changes(named))
 
 
-def _origins(text: str) -> str:
-    origins = syntax.items(_one_line(text))
+def _parse_cors_origins(text: str) -> str:
+    origins = syntax.split_list(_parse_one_line(text))
     patterns = (re.escape(each).replace(r"\*", "[a-zA-Z0-9-]+", 1) for each in origins)
-    return "" if "*" in origins else pattern.checked(f"(?:{'|'.join(patterns)})$")
+    return "" if "*" in origins else pattern.validate_regex(f"(?:{'|'.join(patterns)})$")
 
 
-def _canary(take: Reader) -> Canary:
-    total = take("canary-weight-total", _number, 100) or 100
-    below = min(ALL, ALL * take("canary-weight", _number, 0) // total)
-    header = take("canary-by-header", syntax.name, "")
+def _parse_canary(take: AnnotationReader) -> Canary:
+    total = take("canary-weight-total", _parse_integer, 100) or 100
+    below = min(ALL, ALL * take("canary-weight", _parse_integer, 0) // total)
+    header = take("canary-by-header", syntax.validate_field_name, "")
     if not header:
         return Canary(below, None, None)
-    if value := take("canary-by-header-value", syntax.line, ""):
-        return Canary(below, Field(header, value), None)
-    return Canary(below, Field(header, "always"), Field(header, "never"))
+    if value := take("canary-by-header-value", syntax.validate_single_line, ""):
+        return Canary(below, FieldMatch(header, value), None)
+    return Canary(below, FieldMatch(header, "always"), FieldMatch(header, "never"))
 
 
-def _setting(headers: Mapping[str, str]) -> tuple[HeaderChange, ...]:
+def _set_header_changes(headers: Mapping[str, str]) -> tuple[HeaderChange, ...]:
     return tuple(HeaderChange("set", name, value) for name, value in headers.items() if value)
 
 
-def _one_line(text: str) -> str:
-    return syntax.line(" ".join(text.split()))
+def _parse_one_line(text: str) -> str:
+    return syntax.validate_single_line(" ".join(text.split()))
 
 
-def _authority(text: str) -> str:
-    return syntax.checked(text, r"[\w.:\[\]-]+", "a host without variables")
+def _parse_host_and_port(text: str) -> str:
+    return syntax.require_match(text, r"[\w.:\[\]-]+", "a host without variables")
 
 
-def _number(text: str) -> int:
+def _parse_integer(text: str) -> int:
     """Parse an annotation's integer as Go's `Atoi` does, and clamp it to 0..10^8.
 
     ingress-nginx takes a negative limit as no limit, and HAProxy counts in 32 bits.
     """
-    return max(0, min(int(syntax.checked(text, r"[+-]?\d{1,19}", "a number")), 10**8))
+    return max(0, min(int(syntax.require_match(text, r"[+-]?\d{1,19}", "a number")), 10**8))
 
 
-def _code(text: str) -> int:
-    return int(one_of("301", "302", "303", "307", "308")(str(_number(text))))
+def _parse_redirect_code(text: str) -> int:
+    return int(choice_parser("301", "302", "303", "307", "308")(str(_parse_integer(text))))
 
 
-def _seconds(text: str) -> int:
-    return min(_number(text.removesuffix("s")), _LONGEST_S)
+def _parse_seconds(text: str) -> int:
+    return min(_parse_integer(text.removesuffix("s")), _LONGEST_S)
 
 
-def _size(text: str) -> int:
-    size = syntax.checked(text.lower(), r"\d{1,15}b?|\d{1,9}[kmg]", "a size such as 8m")
+def _parse_size(text: str) -> int:
+    size = syntax.require_match(text.lower(), r"\d{1,15}b?|\d{1,9}[kmg]", "a size such as 8m")
     return int(size.rstrip("bkmg")) << {"k": 10, "m": 20, "g": 30}.get(size[-1], 0)

@@ -5,9 +5,9 @@ from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
 from wherry.addons.ingress import secret, syntax, variables
-from wherry.addons.ingress.cluster import Cluster
-from wherry.addons.ingress.reader import Reader, one_of
-from wherry.addons.ingress.table import HTTP, HTTPS, Action, BasicAuth, ForwardAuth
+from wherry.addons.ingress.cluster import IngressClusterView
+from wherry.addons.ingress.reader import AnnotationReader, choice_parser
+from wherry.addons.ingress.table import HTTP, HTTPS, BasicAuth, ForwardAuth, RoutingAction
 
 _HEADERS: Final = {
     "x-original-url": "${scheme}://${http_host}${request_uri}",
@@ -23,51 +23,59 @@ _MAX_SNIPPET: Final = 8192
 _SET_HEADER: Final = re.compile(r"""proxy_set_header\s+([\w-]+)\s+(["']?)([^;"'\\]*)\2\s*;""")
 
 
-def basic_auth(take: Reader, namespace: str, cluster: Cluster) -> BasicAuth | None:
+def parse_basic_auth(
+    take: AnnotationReader, namespace: str, cluster: IngressClusterView
+) -> BasicAuth | None:
     """Parse `auth-type: basic` with `auth-secret` and `auth-realm`; None if it is not set.
 
     Raises:
         ValueError: an annotation or the Secret is invalid, so the Ingress must not be served.
     """
-    if not take.guard("auth-type", one_of("basic"), "", needed=True):
+    if not take.parse_strictly("auth-type", choice_parser("basic"), "", needed=True):
         return None
-    take.guard("auth-secret-type", one_of("auth-file"), "")
-    name = take.guard("auth-secret", str, "").removeprefix(f"{namespace}/")
-    realm = take("auth-realm", syntax.line, "Authentication Required")
+    take.parse_strictly("auth-secret-type", choice_parser("auth-file"), "")
+    name = take.parse_strictly("auth-secret", str, "").removeprefix(f"{namespace}/")
+    realm = take("auth-realm", syntax.validate_single_line, "Authentication Required")
     quoted = re.sub(r'["\\]', r"\\\g<0>", realm)
-    return BasicAuth(quoted, cluster.secret(namespace, name, secret.users))
+    return BasicAuth(quoted, cluster.read_secret(namespace, name, secret.parse_htpasswd))
 
 
-def forward_auth(take: Reader, namespace: str, host: str, cluster: Cluster) -> ForwardAuth | None:
+def parse_forward_auth(
+    take: AnnotationReader, namespace: str, host: str, cluster: IngressClusterView
+) -> ForwardAuth | None:
     """Parse `auth-url` and its related annotations for `host`; None if it is not set.
 
     Raises:
         ValueError: an annotation is invalid, so the Ingress must not be served.
     """
 
-    def resolve(text: str) -> tuple[str, str, Action]:
-        return _server(syntax.url(text), namespace, host, cluster)
+    def resolve_auth_url(text: str) -> tuple[str, str, RoutingAction]:
+        return _resolve_auth_server(syntax.validate_url(text), namespace, host, cluster)
 
-    server = take.guard("auth-url", resolve, None, needed=True)
+    server = take.parse_strictly("auth-url", resolve_auth_url, None, needed=True)
     if server is None:
         return None
     authority, path, to = server
-    returning = take("auth-request-redirect", syntax.target, "${request_uri}")
+    returning = take("auth-request-redirect", syntax.validate_redirect_target, "${request_uri}")
     headers = _HEADERS | {"x-auth-request-redirect": returning}
-    headers |= take.guard("auth-snippet", _snippet, dict[str, str]())
-    parameter = take("auth-signin-redirect-param", syntax.name, "rd")
+    headers |= take.parse_strictly("auth-snippet", _parse_auth_snippet, dict[str, str]())
+    parameter = take("auth-signin-redirect-param", syntax.validate_field_name, "rd")
     return ForwardAuth(
         to=to,
         host=headers.pop("host", authority),
-        method=take("auth-method", _method, "GET"),
+        method=take("auth-method", _parse_http_method, "GET"),
         path=path,
         headers=tuple(headers.items()),
-        response_headers=take.guard("auth-response-headers", _names, ()),
-        signin=_returning(take("auth-signin", syntax.target, ""), parameter),
+        response_headers=take.parse_strictly("auth-response-headers", _parse_header_names, ()),
+        signin=_signin_url_with_return(
+            take("auth-signin", syntax.validate_redirect_target, ""), parameter
+        ),
     )
 
 
-def _server(url: str, namespace: str, host: str, cluster: Cluster) -> tuple[str, str, Action]:
+def _resolve_auth_server(
+    url: str, namespace: str, host: str, cluster: IngressClusterView
+) -> tuple[str, str, RoutingAction]:
     """Split an `auth-url` into its authority, its path, and the action that reaches the server.
 
     Raises `ValueError` if a variable would let a request choose the server.
@@ -80,11 +88,11 @@ def _server(url: str, namespace: str, host: str, cluster: Cluster) -> tuple[str,
     authority, tls = variables.VARIABLE.sub(lambda _: host, found[2]), found[1] == "https"
     parts = urlsplit(f"//{authority}")
     name, port = parts.hostname or "", parts.port or (HTTPS if tls else HTTP)
-    to = cluster.named_backend(namespace, name, port).into(Action(tls=tls))
+    to = cluster.resolve_host_backend(namespace, name, port).apply_to_action(RoutingAction(tls=tls))
     return authority, found[3] if found[3][:1] in ("/", "$") else f"/{found[3]}", to
 
 
-def _snippet(text: str) -> dict[str, str]:
+def _parse_auth_snippet(text: str) -> dict[str, str]:
     """Parse an `auth-snippet` into request headers; only `proxy_set_header` is accepted.
 
     That is what the manuals of authentication servers put there.
@@ -95,21 +103,25 @@ def _snippet(text: str) -> dict[str, str]:
     if _SET_HEADER.sub("", code).strip():
         raise ValueError("only proxy_set_header is supported")
     return {
-        syntax.header_to_change(name.lower()): variables.template(value and syntax.line(value))
+        syntax.validate_changeable_header(name.lower()): variables.normalize_variables(
+            value and syntax.validate_single_line(value)
+        )
         for name, _, value in _SET_HEADER.findall(code)
     }
 
 
-def _method(text: str) -> str:
-    return one_of("get", "head", "post", "put", "patch", "delete", "options")(text).upper()
+def _parse_http_method(text: str) -> str:
+    return choice_parser("get", "head", "post", "put", "patch", "delete", "options")(text).upper()
 
 
-def _names(text: str) -> tuple[str, ...]:
-    listed = syntax.checked(text, r"[\s\S]{1,1000}", "a list of at most 1,000 characters")
-    return tuple(syntax.header_to_change(each.lower()) for each in syntax.items(listed))
+def _parse_header_names(text: str) -> tuple[str, ...]:
+    listed = syntax.require_match(text, r"[\s\S]{1,1000}", "a list of at most 1,000 characters")
+    return tuple(
+        syntax.validate_changeable_header(each.lower()) for each in syntax.split_list(listed)
+    )
 
 
-def _returning(signin: str, parameter: str) -> str:
+def _signin_url_with_return(signin: str, parameter: str) -> str:
     """Add the original URL to the sign-in URL as a query parameter, as ingress-nginx does."""
     query = signin.partition("?")[2]
     if not signin or parameter in parse_qs(query):

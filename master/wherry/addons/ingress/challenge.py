@@ -9,13 +9,13 @@ import base64
 import re
 from collections.abc import Iterator
 
-from wherry.addons.ingress.cluster import NAMESPACE, Cluster
-from wherry.addons.ingress.table import ACME_PATH, HTTP, HTTPS, Action, Match, Rule
+from wherry.addons.ingress.cluster import NAMESPACE, IngressClusterView
+from wherry.addons.ingress.table import ACME_PATH, HTTP, HTTPS, RequestMatch, RoutingAction, Rule
 from wherry.addons.ingress.views import Secret
 from wherry.api.objects.acme import CHALLENGES
 
 
-def challenge_rules(cluster: Cluster) -> Iterator[Rule]:
+def challenge_rules(cluster: IngressClusterView) -> Iterator[Rule]:
     """Yield the routing rules that answer ACME HTTP-01 challenges, on HTTP and HTTPS.
 
     A proxy in front of the cluster may have redirected the challenge to HTTPS.
@@ -23,6 +23,6 @@ def challenge_rules(cluster: Cluster) -> Iterator[Rule]:
     key = f"{NAMESPACE}/{CHALLENGES}"
     text = base64.b64decode(cluster.secrets.get(key, Secret()).data.challenges or "")
     for host, thumbprint in re.findall(rb"(?m)^([-.a-z0-9]{1,253}) ([-\w]{43})$", text):
-        match = Match(host=host.decode(), path=ACME_PATH)
-        action = Action(thumbprint=thumbprint.decode(), status=404)
+        match = RequestMatch(host=host.decode(), path=ACME_PATH)
+        action = RoutingAction(thumbprint=thumbprint.decode(), status=404)
         yield from (Rule(f"Secret/{key}", port, match, action) for port in (HTTP, HTTPS))

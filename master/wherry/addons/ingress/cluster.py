@@ -9,8 +9,14 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from wherry.addons.ingress import outside
-from wherry.addons.ingress.table import Action, Endpoint
-from wherry.addons.ingress.views import Class, Ingress, Secret, SecretData, Settings
+from wherry.addons.ingress.table import Endpoint, RoutingAction
+from wherry.addons.ingress.views import (
+    ControllerClass,
+    Ingress,
+    IngressConfigMap,
+    Secret,
+    SecretData,
+)
 from wherry.api.gateway import Gateway, HttpRoute, Object, Reference, ReferenceGrant
 from wherry.api.kinds import INGRESS, SERVICE, Kind
 from wherry.api.objects import EndpointSlice, Service, fence
@@ -24,15 +30,15 @@ T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
 
 
-class MissingError(ValueError):
+class MissingReferenceError(ValueError):
     """A Service, its port or a Secret does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
-class Backend:
+class ResolvedBackend:
     """A resolved Service port: its endpoints, or the host `outside` the cluster.
 
-    The fields are named as in `Action`; `http2` follows from the port's `appProtocol`.
+    The fields are named as in `RoutingAction`; `http2` follows from the port's `appProtocol`.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
@@ -40,7 +46,7 @@ class Backend:
     outside: Endpoint | None = None
     server_name: str = ""
 
-    def into(self, action: Action) -> Action:
+    def apply_to_action(self, action: RoutingAction) -> RoutingAction:
         """Return a copy of the routing `action` that sends its requests to this backend."""
         return replace(
             action,
@@ -52,16 +58,16 @@ class Backend:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Cluster:
+class IngressClusterView:
     """The ingress controller's cached objects, each kind keyed by `namespace/name`.
 
     `slices_of` returns the EndpointSlices for the key of a Service.
     """
 
-    settings: Settings
-    ingress_classes: Mapping[str, Class]
+    settings: IngressConfigMap
+    ingress_classes: Mapping[str, ControllerClass]
     ingresses: Mapping[str, Ingress]
-    gateway_classes: Mapping[str, Class]
+    gateway_classes: Mapping[str, ControllerClass]
     gateways: Mapping[str, Gateway]
     routes: Mapping[str, HttpRoute]
     grants: Mapping[str, ReferenceGrant]
@@ -79,7 +85,9 @@ class Cluster:
         found = self.namespaces.get(namespace)
         return found is not None and fence.is_fenced(found.metadata.labels)
 
-    def backend(self, namespace: str, name: str, port: int | str, aliases: int = 0) -> Backend:
+    def resolve_backend(
+        self, namespace: str, name: str, port: int | str, aliases: int = 0
+    ) -> ResolvedBackend:
         """Resolve a port of a Service, given by number or name.
 
         Raises:
@@ -88,16 +96,18 @@ class Cluster:
         key = f"{namespace}/{name}"
         service = self.services.get(key)
         if service is None:
-            raise MissingError(f"Service {key!r} not found")
+            raise MissingReferenceError(f"Service {key!r} not found")
         if service.spec.type == "ExternalName":
-            return self._external(service, port, aliases)
+            return self._resolve_external_name(service, port, aliases)
         for each in service.spec.ports:
             if port in (each.port, each.name) and each.protocol == "TCP":
-                endpoints = _endpoints(self.slices_of(key), each.name)
-                return Backend(endpoints, each.app_protocol == "kubernetes.io/h2c")
-        raise MissingError(f"Service {key!r} has no TCP port {port!r}")
+                endpoints = _usable_endpoints(self.slices_of(key), each.name)
+                return ResolvedBackend(endpoints, each.app_protocol == "kubernetes.io/h2c")
+        raise MissingReferenceError(f"Service {key!r} has no TCP port {port!r}")
 
-    def _external(self, service: Service, port: int | str, aliases: int) -> Backend:
+    def _resolve_external_name(
+        self, service: Service, port: int | str, aliases: int
+    ) -> ResolvedBackend:
         """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be listed."""
         meta = service.metadata
         for each in service.spec.ports:
@@ -106,16 +116,20 @@ class Cluster:
                 port = port or each.port
                 break
         if isinstance(port, str) or not 0 < port < 65536:
-            raise MissingError(f"Service {meta.key!r} has no TCP port {port!r}")
+            raise MissingReferenceError(f"Service {meta.key!r} has no TCP port {port!r}")
         if aliases >= _MAX_ALIASES:
             raise ValueError("too many ExternalNames in a chain")
         try:
-            return self.named_backend(meta.namespace, service.spec.external_name, port, aliases + 1)
+            return self.resolve_host_backend(
+                meta.namespace, service.spec.external_name, port, aliases + 1
+            )
         except ValueError as error:
-            kind = MissingError if isinstance(error, MissingError) else ValueError
+            kind = MissingReferenceError if isinstance(error, MissingReferenceError) else ValueError
             raise kind(f"Service {meta.key!r}: {error}") from error
 
-    def named_backend(self, namespace: str, host: str, port: int, aliases: int = 0) -> Backend:
+    def resolve_host_backend(
+        self, namespace: str, host: str, port: int, aliases: int = 0
+    ) -> ResolvedBackend:
         """Resolve `host` to a Service or an external server, as a pod in `namespace` would.
 
         HAProxy itself has no DNS search domains. It passes the NetworkPolicies of other namespaces
@@ -125,27 +139,27 @@ class Cluster:
         Raises:
             ValueError: the host is forbidden, or is a Service that is missing or lacks the port.
         """
-        host = outside.checked(host)
-        fenced, is_address = self.is_fenced(namespace), outside.is_address(host)
+        host = outside.validate_host(host)
+        fenced, is_address = self.is_fenced(namespace), outside.is_ip_address(host)
         found = re.fullmatch(r"([^.]+)(?:\.([^.]+)(\.svc(?:\..+)?)?)?", host)
         if found and not is_address:
             name, of = found[1], found[2] or namespace
             if f"{of}/{name}" in self.services or found[3] in (".svc", ".svc.cluster.local"):
                 service = Reference(name=name, namespace=of)
-                if fenced and not self.permits(INGRESS, namespace, SERVICE, service):
+                if fenced and not self.permits_reference(INGRESS, namespace, SERVICE, service):
                     raise ValueError(
                         f"namespace {namespace} is fenced, and no ReferenceGrant in namespace "
                         f"{of} allows it to use Service {name}"
                     )
-                inner = self.backend(of, name, port, aliases)
-                return Backend(
+                inner = self.resolve_backend(of, name, port, aliases)
+                return ResolvedBackend(
                     inner.endpoints, inner.http2, inner.outside, inner.server_name or host
                 )
         if fenced:
             raise ValueError(f"namespace {namespace} is fenced, and {host!r} names no Service")
-        return Backend(outside=(host, port), server_name="" if is_address else host)
+        return ResolvedBackend(outside=(host, port), server_name="" if is_address else host)
 
-    def secret(self, namespace: str, name: str, read: Callable[[SecretData], T]) -> T:
+    def read_secret(self, namespace: str, name: str, read: Callable[[SecretData], T]) -> T:
         """Return the result of `read` for the data of a Secret.
 
         Raises:
@@ -153,13 +167,13 @@ class Cluster:
         """
         key = f"{namespace}/{name}"
         if key not in self.secrets:
-            raise MissingError(f"Secret {key!r} not found")
+            raise MissingReferenceError(f"Secret {key!r} not found")
         try:
             return read(self.secrets[key].data)
         except ValueError as error:
             raise ValueError(f"Secret {key!r}: {error}") from error
 
-    def permits(self, source: Kind, namespace: str, target: Kind, ref: Reference) -> bool:
+    def permits_reference(self, source: Kind, namespace: str, target: Kind, ref: Reference) -> bool:
         """Tell whether a `source` object in `namespace` may refer to the `target` object `ref`.
 
         A reference into another namespace needs a ReferenceGrant there.
@@ -177,7 +191,7 @@ def oldest_first(objects: Iterable[ObjectT]) -> list[ObjectT]:
     return sorted(objects, key=lambda o: (o.metadata.creation_timestamp or "", o.metadata.key))
 
 
-def _endpoints(slices: Iterable[EndpointSlice], port_name: str) -> tuple[Endpoint, ...]:
+def _usable_endpoints(slices: Iterable[EndpointSlice], port_name: str) -> tuple[Endpoint, ...]:
     """Return (address, port) of a Service's ready endpoints, or else of its serving ones.
 
     Serving but unready endpoints are terminating. All results are of one IP family, IPv4 first.

@@ -10,9 +10,9 @@ from typing import Annotated
 
 from wherry.addons.ingress.cluster import NAME
 from wherry.addons.ingress.controller import Controller
-from wherry.addons.ingress.haproxy.archive import default_certificate
+from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.haproxy.local import DRAIN_S, LocalHaproxy
-from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.table import HTTP, HTTPS, STATUS_PORT
 from wherry.api.clock import Clock
 from wherry.client import kubeconfig
@@ -21,11 +21,11 @@ from wherry.client.election import LeaderElector
 from wherry.client.rest import RestApi
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, PORT, Flag
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class IngressFlags:
     """The flags of `wherry ingress`."""
 
     bind_address: Annotated[
@@ -46,13 +46,13 @@ class Flags:
 
 
 @process_command("ingress")
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: IngressFlags) -> None:
     """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs none."""
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         api = RestApi(kubeconfig.in_pod(os.environ, flags.service_account_dir), user_agent=NAME)
-        setup = Setup(
-            default_pem=default_certificate(runtime.clock.now()),
+        setup = HaproxySettings(
+            default_pem=generate_default_certificate(runtime.clock.now()),
             addresses=flags.bind_address,
             moved={HTTP: flags.http_port, HTTPS: flags.https_port, STATUS_PORT: flags.status_port},
             access_log=flags.access_log,

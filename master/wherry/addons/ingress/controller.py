@@ -1,6 +1,6 @@
 """The ingress control loop: at each change, rebuilds the routing table for HAProxy.
 
-The `Publisher` has a driver of its own, so that a table never waits for a status.
+The `StatusPublisher` has a driver of its own, so that a table never waits for a status.
 """
 
 import asyncio
@@ -12,10 +12,10 @@ from random import Random
 from typing import Final
 
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster import NAME, NAMESPACE, Cluster
-from wherry.addons.ingress.plan import plan
-from wherry.addons.ingress.publisher import DEFINITIONS, Publisher
-from wherry.addons.ingress.status import Outcome
+from wherry.addons.ingress.cluster import NAME, NAMESPACE, IngressClusterView
+from wherry.addons.ingress.plan import build_routing_plan
+from wherry.addons.ingress.publisher import DEFINITIONS, StatusPublisher
+from wherry.addons.ingress.status import ServedPlan
 from wherry.addons.ingress.table import Entry, Table
 from wherry.api import kinds
 from wherry.api.clock import Clock
@@ -47,9 +47,9 @@ _OPTIONAL_S: Final = 30.0
 """How long Ingresses wait for the kinds of Gateway API, which a cluster may lack, and for the
 settings, which a role from an earlier release does not let `wherry ingress` read."""
 _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
-    kinds.INGRESS_CLASS: views.Class,
+    kinds.INGRESS_CLASS: views.ControllerClass,
     kinds.INGRESS: views.Ingress,
-    GATEWAY_CLASS: views.Class,
+    GATEWAY_CLASS: views.ControllerClass,
     GATEWAY: Gateway,
     HTTP_ROUTE: HttpRoute,
     REFERENCE_GRANT: ReferenceGrant,
@@ -61,7 +61,7 @@ _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Delivery:
+class DeliveryResult:
     """The result of delivering a routing table to HAProxy.
 
     `refused` has the entries that were left out, each with the reason; `writes` are the API writes
@@ -72,10 +72,10 @@ class Delivery:
     writes: Sequence[Apply] = ()
 
 
-Deliver = Callable[[Table, Mapping[str, views.Secret]], Awaitable[Delivery]]
+Deliver = Callable[[Table, Mapping[str, views.Secret]], Awaitable[DeliveryResult]]
 
 
-def _service_of(one: EndpointSlice) -> list[str]:
+def _slice_service_keys(one: EndpointSlice) -> list[str]:
     return [f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"]
 
 
@@ -87,7 +87,7 @@ class Controller:
 
     name = "ingress-table"
     sources = tuple(Source(kind, lambda *_: (_KEY,)) for kind in _VIEWS)
-    indices = (Index(kinds.ENDPOINT_SLICE, "service", _service_of),)
+    indices = (Index(kinds.ENDPOINT_SLICE, "service", _slice_service_keys),)
 
     def __init__(
         self,
@@ -104,14 +104,14 @@ class Controller:
         self._settings = Informer(
             api,
             kinds.CONFIG_MAP,
-            views.Settings,
+            views.IngressConfigMap,
             namespace=NAMESPACE,
             fields=f"metadata.name={NAME}",
             rng=rng,
         )
         self._settings.add_listener(lambda *_: self._serving.queue.add(_KEY))
         self._events = EventRecorder(api, clock, NAME, rng=rng)
-        self._publisher = Publisher()
+        self._publisher = StatusPublisher()
         driver = partial(Driver, api=api, caches=caches, clock=clock, rng=rng, events=self._events)
         self._serving = driver(self, workers=1, most_delay_s=1.0)
         self._writing = driver(self._publisher, most_delay_s=10.0)
@@ -119,11 +119,20 @@ class Controller:
     async def run(self) -> None:
         """Run the informers, table delivery and status updates until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            for run in (self._caches.run, self._settings.run, self._events.run, self._serve):
+            for run in (
+                self._caches.run,
+                self._settings.run,
+                self._events.run,
+                self._run_table_delivery,
+            ):
                 tasks.create_task(run())
-            await (self._elector.run(self._lead) if self._elector else self._lead())
+            await (
+                self._elector.run(self._run_status_writer)
+                if self._elector
+                else self._run_status_writer()
+            )
 
-    async def _serve(self) -> None:
+    async def _run_table_delivery(self) -> None:
         for kind in _VIEWS:
             if kind.group != GROUP:
                 await self._caches[kind].synced.wait()
@@ -134,7 +143,7 @@ class Controller:
         self._serving.queue.add(_KEY)
         await self._serving.run()
 
-    async def _lead(self) -> None:
+    async def _run_status_writer(self) -> None:
         self._serving.queue.add(_KEY)
         self._writing.queue.add(DEFINITIONS)
         await self._writing.run()
@@ -142,18 +151,20 @@ class Controller:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Rebuild the routing table from all objects, deliver it, and queue status updates."""
         del key
-        cluster = self._cluster()
-        planned = plan(cluster)
+        cluster = self._cluster_snapshot()
+        planned = build_routing_plan(cluster)
         delivery = await self._deliver(planned.table, cluster.secrets)
         if self._elector is None or self._elector.leading:
-            for each in self._publisher.take(Outcome(planned, delivery.refused, env.now)):
+            for each in self._publisher.replace_pending_writes(
+                ServedPlan(planned, delivery.refused, env.now)
+            ):
                 self._writing.queue.add(each)
         return Result(delivery.writes, pause_s=_PAUSE_S)
 
-    def _cluster(self) -> Cluster:
+    def _cluster_snapshot(self) -> IngressClusterView:
         caches = self._caches
-        return Cluster(
-            settings=self._settings.get(f"{NAMESPACE}/{NAME}") or views.Settings(),
+        return IngressClusterView(
+            settings=self._settings.get(f"{NAMESPACE}/{NAME}") or views.IngressConfigMap(),
             ingress_classes=caches[kinds.INGRESS_CLASS].items,
             ingresses=caches[kinds.INGRESS].items,
             gateway_classes=caches[GATEWAY_CLASS].items,

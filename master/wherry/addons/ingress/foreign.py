@@ -33,7 +33,7 @@ _MATCHERS: Final[dict[str, PathType]] = {"Path": "exact", "PathRegexp": "regex-p
 
 
 @dataclass(slots=True)
-class Foreign:
+class ForeignAnnotations:
     """The effect of an Ingress's annotations for other controllers, such as Traefik.
 
     `refusals` names the access restrictions that are not supported; `ignored` has the other keys
@@ -48,9 +48,9 @@ class Foreign:
     refusals: list[str] = field(default_factory=list)
 
 
-def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
+def parse_foreign(annotations: Mapping[str, str]) -> ForeignAnnotations:
     """Parse an Ingress's annotations for controllers other than today's ingress-nginx."""
-    found = Foreign()
+    found = ForeignAnnotations()
     for key, text in sorted(annotations.items()):
         named, value = _FOREIGN.fullmatch(key), text.strip()
         if named is None or key.startswith(PREFIX):
@@ -64,7 +64,7 @@ def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
         elif name == "allow-http":
             found.https_only |= bool(value) and off
         elif _ENTRY_POINTS.fullmatch(name):
-            _entry_points(found, key, set(syntax.items(value)))
+            _apply_entry_points(found, key, set(syntax.split_list(value)))
         elif name == "router.pathmatcher":
             found.implementation_specific = _MATCHERS.get(value)
         elif _PROTECTING.search(name) and (not off or (not value and "list" in name)):
@@ -75,7 +75,7 @@ def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
     return found
 
 
-def _entry_points(found: Foreign, key: str, names: set[str]) -> None:
+def _apply_entry_points(found: ForeignAnnotations, key: str, names: set[str]) -> None:
     """Set HTTP-only or HTTPS-only in `found` from Traefik's entry points, `names`.
 
     If none of the names is known, the Ingress is refused: they may be meant for the LAN only.

@@ -7,7 +7,7 @@ oldest listener on it; 80 is always HTTP and 443 HTTPS.
 from dataclasses import dataclass, field
 
 from wherry.addons.ingress import secret, syntax
-from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.cluster import IngressClusterView, oldest_first
 from wherry.addons.ingress.table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, Listener
@@ -15,7 +15,7 @@ from wherry.api.kinds import SECRET
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class ConditionProblem:
     """Reason and message of a condition that reports something wrong."""
 
     reason: str
@@ -27,8 +27,8 @@ class ListenerState:
     """A Gateway's listener with its problems, certificates and attached HTTPRoutes' keys."""
 
     spec: Listener
-    unaccepted: Problem | None = None
-    unresolved: Problem | None = None
+    unaccepted: ConditionProblem | None = None
+    unresolved: ConditionProblem | None = None
     certificates: list[Certificate] = field(default_factory=list)
     routes: set[str] = field(default_factory=set)
 
@@ -38,14 +38,14 @@ class ListenerState:
         return Port(self.spec.port, self.spec.protocol == "HTTPS")
 
     @property
-    def takes_http_routes(self) -> bool:
+    def allows_http_routes(self) -> bool:
         """Tell whether the listener's protocol and `allowedRoutes.kinds` allow HTTPRoutes."""
         kinds = self.spec.allowed_routes.kinds
         allowed = not kinds or any(each.is_a(HTTP_ROUTE) for each in kinds)
         return allowed and self.spec.protocol in ("HTTP", "HTTPS")
 
     @property
-    def serves(self) -> bool:
+    def can_serve(self) -> bool:
         """Tell whether the listener can serve: it is accepted, and has certificates if HTTPS."""
         return self.unaccepted is None and (bool(self.certificates) or not self.port.tls)
 
@@ -55,11 +55,11 @@ class GatewayState:
     """A Gateway that this controller handles: why it is not accepted (or None), and listeners."""
 
     gateway: Gateway
-    unaccepted: Problem | None
+    unaccepted: ConditionProblem | None
     listeners: list[ListenerState]
 
 
-def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
+def translate_gateways(cluster: IngressClusterView) -> dict[str, GatewayState]:
     """Return this controller's Gateways by key, the oldest first."""
     ports = {port.number: port for port in STANDARD_PORTS}
     found = {}
@@ -67,46 +67,60 @@ def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
         of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
         if of_class is None or of_class.spec.controller_name != CONTROLLER:
             continue
-        problem = _unsupported(gateway, class_parameters=bool(of_class.spec.parameters_ref))
+        problem = _unsupported_gateway_problem(
+            gateway, class_parameters=bool(of_class.spec.parameters_ref)
+        )
         listeners = [ListenerState(spec) for spec in gateway.spec.listeners]
         fenced = cluster.is_fenced(gateway.metadata.namespace)
         for each in listeners:
             each.unaccepted = problem or _claim_port(each, ports, fenced=fenced)
-            each.unresolved = _add_certificates(each, gateway, cluster) or _unknown_kind(each.spec)
+            each.unresolved = _add_certificates(each, gateway, cluster) or _route_kinds_problem(
+                each.spec
+            )
         found[gateway.metadata.key] = GatewayState(gateway, problem, listeners)
     return found
 
 
-def _unsupported(gateway: Gateway, *, class_parameters: bool) -> Problem | None:
+def _unsupported_gateway_problem(
+    gateway: Gateway, *, class_parameters: bool
+) -> ConditionProblem | None:
     spec = gateway.spec
     if spec.addresses:
-        return Problem("UnsupportedAddress", "all Gateways share the addresses of one Service")
+        return ConditionProblem(
+            "UnsupportedAddress", "all Gateways share the addresses of one Service"
+        )
     if class_parameters or spec.infrastructure:
-        return Problem("InvalidParameters", "parametersRef and infrastructure are not supported")
+        return ConditionProblem(
+            "InvalidParameters", "parametersRef and infrastructure are not supported"
+        )
     if spec.tls or any(each.tls.frontend_validation for each in spec.listeners):
-        return Problem("Invalid", "client certificates are not supported")
+        return ConditionProblem("Invalid", "client certificates are not supported")
     return None
 
 
-def _claim_port(listener: ListenerState, ports: dict[int, Port], *, fenced: bool) -> Problem | None:
+def _claim_port(
+    listener: ListenerState, ports: dict[int, Port], *, fenced: bool
+) -> ConditionProblem | None:
     port = listener.port
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
-        return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
+        return ConditionProblem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
     if port.number == STATUS_PORT:
-        return Problem(
+        return ConditionProblem(
             "PortUnavailable", f"port {STATUS_PORT} is reserved for HAProxy's /healthz and /metrics"
         )
     if fenced and all(port.number != each.number for each in STANDARD_PORTS):
-        return Problem("PortUnavailable", "a fenced namespace may use only the ports 80 and 443")
+        return ConditionProblem(
+            "PortUnavailable", "a fenced namespace may use only the ports 80 and 443"
+        )
     if ports.setdefault(port.number, port) != port:
         other = "HTTP" if port.tls else "HTTPS"
-        return Problem("ProtocolConflict", f"port {port.number} is used for {other}")
+        return ConditionProblem("ProtocolConflict", f"port {port.number} is used for {other}")
     return None
 
 
 def _add_certificates(
-    listener: ListenerState, gateway: Gateway, cluster: Cluster
-) -> Problem | None:
+    listener: ListenerState, gateway: Gateway, cluster: IngressClusterView
+) -> ConditionProblem | None:
     """Load a listener's `certificateRefs` into it, all or none; return the problem, or None."""
     spec, meta = listener.spec, gateway.metadata
     if not listener.port.tls:
@@ -114,20 +128,26 @@ def _add_certificates(
     found = []
     for ref in spec.tls.certificate_refs:
         if not ref.is_a(SECRET):
-            return Problem("InvalidCertificateRef", f"{ref.name!r} is not a Secret")
-        if not cluster.permits(GATEWAY, meta.namespace, SECRET, ref):
-            return Problem("RefNotPermitted", f"no ReferenceGrant allows Secret {ref.name!r}")
+            return ConditionProblem("InvalidCertificateRef", f"{ref.name!r} is not a Secret")
+        if not cluster.permits_reference(GATEWAY, meta.namespace, SECRET, ref):
+            return ConditionProblem(
+                "RefNotPermitted", f"no ReferenceGrant allows Secret {ref.name!r}"
+            )
         try:
-            pem = cluster.secret(ref.namespace or meta.namespace, ref.name, secret.key_and_chain)
-            host = syntax.host(spec.hostname)
+            pem = cluster.read_secret(
+                ref.namespace or meta.namespace, ref.name, secret.parse_tls_secret
+            )
+            host = syntax.validate_host(spec.hostname)
         except ValueError as error:
-            return Problem("InvalidCertificateRef", str(error))
+            return ConditionProblem("InvalidCertificateRef", str(error))
         found.append(Certificate(f"Gateway/{meta.key}", spec.port, host, pem))
     listener.certificates = found
-    return None if found else Problem("InvalidCertificateRef", "tls.certificateRefs is empty")
+    return (
+        None if found else ConditionProblem("InvalidCertificateRef", "tls.certificateRefs is empty")
+    )
 
 
-def _unknown_kind(listener: Listener) -> Problem | None:
+def _route_kinds_problem(listener: Listener) -> ConditionProblem | None:
     if all(each.is_a(HTTP_ROUTE) for each in listener.allowed_routes.kinds):
         return None
-    return Problem("InvalidRouteKinds", "only HTTPRoute is supported")
+    return ConditionProblem("InvalidRouteKinds", "only HTTPRoute is supported")

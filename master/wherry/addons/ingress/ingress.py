@@ -13,30 +13,30 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, secret, syntax
-from wherry.addons.ingress.annotations import Canary, Options, parse_options
-from wherry.addons.ingress.cluster import Cluster, MissingError, oldest_first
+from wherry.addons.ingress.annotations import AnnotationOptions, Canary, parse_options
+from wherry.addons.ingress.cluster import IngressClusterView, MissingReferenceError, oldest_first
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.table import (
     ACME_PATH,
     HTTP,
     HTTPS,
     MAX_RULES,
-    Action,
     Certificate,
-    Match,
     PathType,
     Redirect,
+    RequestMatch,
+    RoutingAction,
     Rule,
-    checked_path,
-    covers,
     path_pattern,
+    pattern_covers_host,
+    validate_route_path,
 )
 from wherry.addons.ingress.views import CONTROLLER, Ingress, IngressBackend
 
 _OLD_CLASS: Final = "kubernetes.io/ingress.class"
 _AUTH_URL: Final = f"{PREFIX}auth-url"
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
-_CLOSED: Final = Action(status=503)
+_CLOSED: Final = RoutingAction(status=503)
 _MAX_BYTES: Final = 8 << 20
 """The size limit of one Ingress' entries in the table; each path repeats the annotations and its
 endpoints."""
@@ -46,7 +46,7 @@ _NAMESPACE_BYTES: Final = 2 * _MAX_BYTES
 
 
 @dataclass(slots=True)
-class Translated:
+class TranslatedIngress:
     """The translation of one Ingress; `warnings` are reason and message of Events."""
 
     ingress: Ingress
@@ -59,32 +59,32 @@ class Translated:
 
     def warn(self, reason: str, error: ValueError, more: str = "") -> None:
         self.warnings.append((reason, f"{error}{more}"))
-        if isinstance(error, MissingError):
+        if isinstance(error, MissingReferenceError):
             self.missing.add(self.warnings[-1])
 
     @property
-    def owner(self) -> str:
+    def owner_name(self) -> str:
         """Return the Ingress's name in the routing table, `Ingress/NAMESPACE/NAME`."""
         return f"Ingress/{self.ingress.metadata.key}"
 
 
 @dataclass(slots=True)
-class _Share:
+class _NamespaceBudget:
     """What a namespace has left of its part of the routing table."""
 
     rules: int = _NAMESPACE_RULES
     bytes: int = _NAMESPACE_BYTES
 
 
-def translate_ingresses(cluster: Cluster) -> list[Translated]:
+def translate_ingresses(cluster: IngressClusterView) -> list[TranslatedIngress]:
     """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
     classes = {k: c for k, c in cluster.ingress_classes.items() if c.spec.controller == CONTROLLER}
     names = set(classes)
     if any(each.metadata.annotations.get(_IS_DEFAULT) == "true" for each in classes.values()):
         names.add("")
-    shares = defaultdict[str, _Share](_Share)
+    shares = defaultdict[str, _NamespaceBudget](_NamespaceBudget)
     found = [
-        _translate(each, cluster, shares[each.metadata.namespace])
+        _translate_ingress(each, cluster, shares[each.metadata.namespace])
         for each in oldest_first(cluster.ingresses.values())
         if (each.spec.ingress_class_name or each.metadata.annotations.get(_OLD_CLASS, "")) in names
     ]
@@ -98,18 +98,20 @@ def translate_ingresses(cluster: Cluster) -> list[Translated]:
     return found
 
 
-def _translate(ingress: Ingress, cluster: Cluster, share: _Share) -> Translated:
-    result, size = Translated(ingress), 0
-    options: dict[str, Options] = {}
+def _translate_ingress(
+    ingress: Ingress, cluster: IngressClusterView, share: _NamespaceBudget
+) -> TranslatedIngress:
+    result, size = TranslatedIngress(ingress), 0
+    options: dict[str, AnnotationOptions] = {}
     secured = set(_add_certificates(result, cluster))
-    for place, kind, backend in _paths(ingress):
+    for place, kind, backend in _ingress_paths(ingress):
         # Only `auth-url` can differ by host.
         host = place.host if "$" in ingress.metadata.annotations.get(_AUTH_URL, "") else ""
         if host not in options:
             options[host] = parse_options(ingress.metadata, host, cluster)
             result.warnings += options[host].warnings
             result.canary = options[host].canary
-        rules = list(_rules(result, options[host], place, kind, backend, secured, cluster))
+        rules = list(_rules_for_path(result, options[host], place, kind, backend, secured, cluster))
         result.rules += rules
         size += len(msgspec.msgpack.encode(rules))
         if len(result.rules) > MAX_RULES or size > _MAX_BYTES:
@@ -123,28 +125,28 @@ def _translate(ingress: Ingress, cluster: Cluster, share: _Share) -> Translated:
             continue
         # The work counts although nothing comes of it, or each such Ingress would cause it again.
         share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
-        _close_hosts(result, why, protects=options[host].action.protects)
+        _reject_oversized_ingress(result, why, protects=options[host].action.restricts_access)
         return result
     share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
     return result
 
 
-def _close_hosts(result: Translated, why: str, *, protects: bool) -> None:
+def _reject_oversized_ingress(result: TranslatedIngress, why: str, *, protects: bool) -> None:
     result.warnings.insert(0, ("TooLarge", f"the Ingress has {why}; it is not served"))
     hosts = dict.fromkeys(rule.host for rule in result.ingress.spec.rules if protects)
     result.rules = [
-        Rule(result.owner, port, _all_below(host, "/"), _CLOSED)
+        Rule(result.owner_name, port, _subtree_match(host, "/"), _CLOSED)
         for host in list(hosts)[: MAX_RULES // 2]
         for port in (HTTP, HTTPS)
     ]
 
 
-def _all_below(host: str, path: str) -> Match:
+def _subtree_match(host: str, path: str) -> RequestMatch:
     """Return a match for all paths that begin with `path`, which outranks that prefix's rule."""
-    return Match(host=host, one_label=True, path_type="regex-prefix", path=f"{path}.*")
+    return RequestMatch(host=host, one_label=True, path_type="regex-prefix", path=f"{path}.*")
 
 
-def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
+def _add_certificates(result: TranslatedIngress, cluster: IngressClusterView) -> list[str]:
     """Add an Ingress's usable `spec.tls` certificates to `result`; return all its TLS hosts."""
     spec, namespace = result.ingress.spec, result.ingress.metadata.namespace
     secured = []
@@ -156,52 +158,57 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
             break
         try:
             if tls.secret_name:
-                pem = cluster.secret(namespace, tls.secret_name, secret.key_and_chain)
+                pem = cluster.read_secret(namespace, tls.secret_name, secret.parse_tls_secret)
                 result.certificates += [
-                    Certificate(result.owner, HTTPS, syntax.host(each), pem) for each in hosts
+                    Certificate(result.owner_name, HTTPS, syntax.validate_host(each), pem)
+                    for each in hosts
                 ]
         except ValueError as error:
             result.warn("InvalidCertificate", error, "; using the default one")
     return secured
 
 
-def _paths(ingress: Ingress) -> Iterator[tuple[Match, str, IngressBackend]]:
+def _ingress_paths(ingress: Ingress) -> Iterator[tuple[RequestMatch, str, IngressBackend]]:
     """Yield (match of host and raw path, `pathType`, backend) for each path of an Ingress.
 
     `defaultBackend` comes last, as a fallback match for each host.
     """
     for rule in ingress.spec.rules:
         for each in rule.http.paths:
-            place = Match(host=rule.host, one_label=True, path=each.path or "/")
+            place = RequestMatch(host=rule.host, one_label=True, path=each.path or "/")
             yield place, each.path_type, each.backend
     if ingress.spec.default_backend is not None:
         for host in dict.fromkeys([*(rule.host for rule in ingress.spec.rules), ""]):
-            yield Match(host=host, one_label=True, fallback=True), "", ingress.spec.default_backend
+            yield (
+                RequestMatch(host=host, one_label=True, fallback=True),
+                "",
+                ingress.spec.default_backend,
+            )
 
 
-def _rules(
-    result: Translated,
-    options: Options,
-    place: Match,
+def _rules_for_path(
+    result: TranslatedIngress,
+    options: AnnotationOptions,
+    place: RequestMatch,
     kind: str,
     backend: IngressBackend,
     secured: set[str],
-    cluster: Cluster,
+    cluster: IngressClusterView,
 ) -> Iterator[Rule]:
     action, routes = options.action, []
     try:
-        syntax.host(place.host)
+        syntax.validate_host(place.host)
     except ValueError as error:
         result.warnings.append(("InvalidRule", str(error)))
         return
     try:
-        match = place if place.fallback else _match(place, kind, options)
+        match = place if place.fallback else _path_match(place, kind, options)
     except ValueError as error:
         result.warnings.append(("InvalidRule", str(error)))
-        if not action.protects:
+        if not action.restricts_access:
             return
-        match, action = _all_below(place.host, pattern.literal_start(place.path)), _CLOSED
-    if options.ssl_redirect and place.host and _is_secured(place.host, secured):
+        match, action = _subtree_match(place.host, pattern.literal_prefix(place.path)), _CLOSED
+    if options.ssl_redirect and place.host and _is_tls_host(place.host, secured):
         action = replace(action, https_only=True)
     # As `no-auth-locations` of ingress-nginx. A rewrite would lead to another path of the backend.
     if place.path.startswith(ACME_PATH) and (action.auth or action.forward) and not action.rewrite:
@@ -211,26 +218,28 @@ def _rules(
         rewrite = replace(action.rewrite, pattern=whole if match.fallback else path_pattern(match))
         action = replace(action, rewrite=rewrite if rewrite.pattern else None)
     try:
-        action = _to_backend(action, backend, result.ingress.metadata.namespace, cluster)
+        action = _route_to_backend(action, backend, result.ingress.metadata.namespace, cluster)
     except ValueError as error:
         result.warn("InvalidBackend", error)
     if options.app_root and not match.fallback:
         to_root = Redirect(code=302, location=options.app_root)
         root = replace(match, path_type="exact", path="/")
-        routes.append((root, Action(https_only=action.https_only, redirect=to_root)))
+        routes.append((root, RoutingAction(https_only=action.https_only, redirect=to_root)))
     ports = (HTTP,) if options.foreign.http_only and not action.https_only else (HTTP, HTTPS)
     yield from (
-        Rule(result.owner, port, *each) for each in (*routes, (match, action)) for port in ports
+        Rule(result.owner_name, port, *each)
+        for each in (*routes, (match, action))
+        for port in ports
     )
 
 
-def _match(place: Match, kind: str, options: Options) -> Match:
+def _path_match(place: RequestMatch, kind: str, options: AnnotationOptions) -> RequestMatch:
     path_type: PathType = (
         "exact" if kind == "Exact" else "regex-prefix" if options.regex else "prefix"
     )
     if kind == "ImplementationSpecific":
         path_type = options.foreign.implementation_specific or path_type
-    path = checked_path(path_type, syntax.line(place.path))
+    path = validate_route_path(path_type, syntax.validate_single_line(place.path))
     return replace(
         place,
         path_type=path_type,
@@ -238,43 +247,51 @@ def _match(place: Match, kind: str, options: Options) -> Match:
     )
 
 
-def _is_secured(host: str, secured: set[str]) -> bool:
-    return host in secured or any(covers(each, host) for each in secured if each[:1] in ("", "*"))
+def _is_tls_host(host: str, secured: set[str]) -> bool:
+    return host in secured or any(
+        pattern_covers_host(each, host) for each in secured if each[:1] in ("", "*")
+    )
 
 
-def _to_backend(action: Action, given: IngressBackend, namespace: str, cluster: Cluster) -> Action:
+def _route_to_backend(
+    action: RoutingAction, given: IngressBackend, namespace: str, cluster: IngressClusterView
+) -> RoutingAction:
     if action.redirect or action.status:
         return action
     if given.service is None:
         raise ValueError("only Services are supported as backends")
     port = given.service.port
-    return cluster.backend(namespace, given.service.name, port.name or port.number).into(action)
+    return cluster.resolve_backend(
+        namespace, given.service.name, port.name or port.number
+    ).apply_to_action(action)
 
 
-def _warn_of_conflicts(found: Sequence[Translated]) -> None:
-    winners: dict[tuple[int, Match], str] = {}
+def _warn_of_conflicts(found: Sequence[TranslatedIngress]) -> None:
+    winners: dict[tuple[int, RequestMatch], str] = {}
     for each in found:
         for port, match in (
             (rule.port, rule.match) for rule in each.rules if not rule.match.fallback
         ):
-            if (winner := winners.setdefault((port, match), each.owner)) != each.owner:
+            if (winner := winners.setdefault((port, match), each.owner_name)) != each.owner_name:
                 where = match.host + match.path
                 each.warnings.append(("Conflict", f"{where!r} is served by the older {winner}"))
 
 
-def _canary_rules(result: Translated, canary: Canary, main: Sequence[Translated]) -> Iterator[Rule]:
+def _canary_rules(
+    result: TranslatedIngress, canary: Canary, main: Sequence[TranslatedIngress]
+) -> Iterator[Rule]:
     """Yield a canary Ingress's rules: those of the `main` Ingress, with the canary's endpoints.
 
     The main Ingress's annotations thus apply to the canary's requests too.
     """
     originals = {
-        _place(rule): rule
+        _route_key(rule): rule
         for each in reversed(main)
         if each.ingress.metadata.namespace == result.ingress.metadata.namespace
         for rule in each.rules
     }
     for rule in result.rules:
-        original = originals.get(_place(rule))
+        original = originals.get(_route_key(rule))
         if original is None:
             where = rule.match.host + rule.match.path
             result.warnings.append(
@@ -294,6 +311,6 @@ def _canary_rules(result: Translated, canary: Canary, main: Sequence[Translated]
             yield replace(rule, match=replace(match, below=canary.below), action=action)
 
 
-def _place(rule: Rule) -> tuple[object, ...]:
+def _route_key(rule: Rule) -> tuple[object, ...]:
     match = rule.match
     return rule.port, match.host, match.path.rstrip("/"), match.path_type == "exact", match.fallback

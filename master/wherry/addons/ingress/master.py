@@ -15,9 +15,13 @@ from typing import Final
 import msgspec
 
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.addons.ingress.controller import Controller, Delivery
-from wherry.addons.ingress.haproxy.archive import SCRIPT, default_certificate, pack
-from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.controller import Controller, DeliveryResult
+from wherry.addons.ingress.haproxy.archive import (
+    SCRIPT,
+    generate_default_certificate,
+    pack_config_archive,
+)
+from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.sidecar import SidecarController
 from wherry.addons.ingress.table import Certificate, Entry, Rule, Table
 from wherry.addons.ingress.views import Secret, SecretData
@@ -36,16 +40,18 @@ PART_BYTES: Final = 768 << 10
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
     """Run the ingress controller and the controller of its mesh sidecar until cancelled."""
-    pods = Pods(api, Setup(default_pem=default_certificate(clock.now())))
+    pods = SecretDelivery(
+        api, HaproxySettings(default_pem=generate_default_certificate(clock.now()))
+    )
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(Controller(api, pods.deliver, clock=clock, rng=rng).run())
         tasks.create_task(run_controllers(api, [SidecarController()], clock=clock, rng=rng))
 
 
-class Pods:
+class SecretDelivery:
     """Delivers the routing table to the HAProxy pods on all nodes, through Secrets."""
 
-    def __init__(self, api: Api, setup: Setup, part_bytes: int = PART_BYTES) -> None:
+    def __init__(self, api: Api, setup: HaproxySettings, part_bytes: int = PART_BYTES) -> None:
         self._api = api
         self._setup = setup
         self._part_bytes = part_bytes
@@ -53,22 +59,24 @@ class Pods:
         self._data = b""
         self._refused: dict[Entry, str] = {}
 
-    async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
+    async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> DeliveryResult:
         """Return the writes that update the Secrets with HAProxy's files to `table`.
 
         Raises:
             NotFoundError: there is no DaemonSet; the driver tries again.
         """
         if table != self._table:
-            self._data, self._refused = self._fit(table)
+            self._data, self._refused = self._pack_within_limit(table)
             self._table = table
-        changed = dict(self._changed(secrets))
+        changed = dict(self._outdated_secrets(secrets))
         if not changed:
-            return Delivery(self._refused)
+            return DeliveryResult(self._refused)
         owner = Decoder(Meta)(await self._api.get(DAEMON_SET, NAME, NAMESPACE)).metadata
-        return Delivery(self._refused, [_write(*each, owner) for each in changed.items()])
+        return DeliveryResult(
+            self._refused, [_apply_secret_action(*each, owner) for each in changed.items()]
+        )
 
-    def _fit(self, table: Table) -> tuple[bytes, dict[Entry, str]]:
+    def _pack_within_limit(self, table: Table) -> tuple[bytes, dict[Entry, str]]:
         """Pack `table` for HAProxy's Secrets; return the archive, and dropped entries with why.
 
         The largest namespaces are dropped until the archive fits, so that the others still get
@@ -76,7 +84,7 @@ class Pods:
         """
         refused: dict[Entry, str] = {}
         most = PARTS * self._part_bytes
-        while len(data := pack(table, self._setup).data) > most:
+        while len(data := pack_config_archive(table, self._setup).data) > most:
             owned = {e: e.owner.split("/")[1] for e in table if isinstance(e, Rule | Certificate)}
             sizes = Counter[str]()
             for entry, namespace in owned.items():
@@ -89,7 +97,7 @@ class Pods:
             table = tuple(each for each in table if each not in refused)
         return data, refused
 
-    def _changed(self, secrets: Mapping[str, Secret]) -> Iterator[tuple[str, SecretData]]:
+    def _outdated_secrets(self, secrets: Mapping[str, Secret]) -> Iterator[tuple[str, SecretData]]:
         for number in range(PARTS):
             name, at = f"{NAME}-{number}", number * self._part_bytes
             desired = SecretData(
@@ -100,7 +108,7 @@ class Pods:
                 yield name, desired
 
 
-def _write(name: str, desired: SecretData, owner: ObjectMeta) -> Apply:
+def _apply_secret_action(name: str, desired: SecretData, owner: ObjectMeta) -> Apply:
     data = {key: text for key, text in msgspec.to_builtins(desired).items() if text}
     owners = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": owner.name, "uid": owner.uid}]
     meta = {"name": name, "namespace": NAMESPACE, "ownerReferences": owners}

@@ -14,7 +14,7 @@ FORBIDDEN: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe8
 """Linux delivers connections for the unspecified addresses to loopback."""
 
 
-def checked(host: str) -> str:
+def validate_host(host: str) -> str:
     """Validate an external backend's host name or IP address, and return it normalised.
 
     Raises:
@@ -22,9 +22,11 @@ def checked(host: str) -> str:
     """
     host = host.lower().removesuffix(".")
     try:
-        address = ip_address(syntax.checked(host, r"[\da-f.:]+", "an address"))
+        address = ip_address(syntax.require_match(host, r"[\da-f.:]+", "an address"))
     except ValueError:
-        last = syntax.checked(syntax.host(host), r"[^*]+", "a host name").rpartition(".")[2]
+        last = syntax.require_match(syntax.validate_host(host), r"[^*]+", "a host name").rpartition(
+            "."
+        )[2]
         if re.fullmatch(r"\d+|0x[\da-f]*", last):  # inet_aton reads 127.1 and 0x7f000001
             raise ValueError(f"{host!r} is neither a host name nor an address") from None
         forbidden = last == "localhost"
@@ -36,6 +38,6 @@ def checked(host: str) -> str:
     return host
 
 
-def is_address(host: str) -> bool:
+def is_ip_address(host: str) -> bool:
     """Tell whether `host`, already validated, is an IP address rather than a DNS name."""
     return ":" in host or host.rpartition(".")[2].isdigit()

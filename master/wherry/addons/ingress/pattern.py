@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote_to_bytes
 LONGEST_SUBJECT: Final = 4096
 """Bytes of a path or header that a regular expression is tried on."""
 _MAX_UNITS: Final = 20_000
-"""The size limit of a compiled regular expression, by the estimate of `checked`; PCRE2 allows
+"""The size limit of a compiled regular expression, by the estimate of `validate_regex`; PCRE2 allows
 65,535."""
 _DEEPEST: Final = 50
 _ESCAPED: Final = r"\\x[0-9a-fA-F]{2}|\\[^0-9a-zA-Z]|\\[nrt]"
@@ -37,7 +37,7 @@ _TOKEN: Final = re.compile(
 
 
 @functools.lru_cache(maxsize=4096)  # each change translates all objects again
-def checked(text: str) -> str:
+def validate_regex(text: str) -> str:
     """Return the regex `text` if it is in the subset of PCRE2 that is safe for HAProxy.
 
     Raises:
@@ -50,41 +50,45 @@ def checked(text: str) -> str:
         token = _TOKEN.match(source, at)
         kind = token.lastgroup if token else None
         if token is None or (kind == "repeat" and not last) or (kind == "close" and not units[1:]):
-            raise _invalid(text, f"{source[at : at + 4]!r} is invalid or not supported here")
+            raise _invalid_regex_error(
+                text, f"{source[at : at + 4]!r} is invalid or not supported here"
+            )
         if kind == "repeat":
             counts = [int(each) for each in token.group("least", "most") if each]
             if counts != sorted(counts):
-                raise _invalid(text, f"the numbers in {token[0]} are out of order")
+                raise _invalid_regex_error(text, f"the numbers in {token[0]} are out of order")
             copies = max(counts, default=0) + 1 if source[at - 1] == ")" else 1
             units[-1] += copies * (last + 16)
             last = 0
         elif kind == "open":
             if token["name"] in names or len(units) > _DEEPEST:
-                raise _invalid(text, "its groups repeat a name, or are nested too deeply")
+                raise _invalid_regex_error(
+                    text, "its groups repeat a name, or are nested too deeply"
+                )
             names.update(filter(None, [token["name"]]))
             units.append(12)
             last = 0
         else:
-            if kind == "set" and not _is_set(token[0]):
-                raise _invalid(text, f"{token[0][:40]!r} is an invalid character class")
+            if kind == "set" and not _is_valid_character_class(token[0]):
+                raise _invalid_regex_error(text, f"{token[0][:40]!r} is an invalid character class")
             size = units.pop() if kind == "close" else 36 if kind == "set" else 3 * len(token[0])
             units[-1] += size
             last = 0 if kind == "mark" else size
         at = token.end()
     if units[1:] or units[0] > _MAX_UNITS:
-        raise _invalid(text, "a ) is missing" if units[1:] else "it is too large")
+        raise _invalid_regex_error(text, "a ) is missing" if units[1:] else "it is too large")
     return text
 
 
-def _invalid(text: str, why: str) -> ValueError:
+def _invalid_regex_error(text: str, why: str) -> ValueError:
     return ValueError(f"regular expression {text[:80]!r}: {why}")
 
 
-def _is_set(text: str) -> bool:
+def _is_valid_character_class(text: str) -> bool:
     at = 2 if text[1] == "^" else 1
     while at < len(text) - 1:
         item = _ITEM.match(text, at)
-        if item is None or (item[2] and _code(item[1]) > _code(item[2])):
+        if item is None or (item[2] and _code_point(item[1]) > _code_point(item[2])):
             return False
         at = item.end()
         if item[1] and not item[2] and re.match(r"-[^\]]", text[at:]):
@@ -92,22 +96,24 @@ def _is_set(text: str) -> bool:
     return True
 
 
-def _code(member: str) -> int:
+def _code_point(member: str) -> int:
     if member.startswith("\\x"):
         return int(member[2:], 16)
     return ord({"\\n": "\n", "\\r": "\r", "\\t": "\t"}.get(member, member[-1]))
 
 
-def for_decoded(text: str) -> str:
+def regex_for_decoded_path(text: str) -> str:
     r"""Adapt a path regex to percent-decoded paths: `%20` becomes `\x20`, except within `[]`."""
 
-    def spell(found: re.Match[str]) -> str:
+    def percent_to_hex_escape(found: re.Match[str]) -> str:
         return f"\\x{found[1]}" if found[1] else found[0]
 
-    return re.sub(rf"\\?%([0-9a-fA-F]{{2}})|\\.|\[(?:{_POSIX}|\\.|[^\\\]])+\]", spell, text)
+    return re.sub(
+        rf"\\?%([0-9a-fA-F]{{2}})|\\.|\[(?:{_POSIX}|\\.|[^\\\]])+\]", percent_to_hex_escape, text
+    )
 
 
-def literal_start(text: str) -> str:
+def literal_prefix(text: str) -> str:
     """Return the literal path prefix of the regex `text`, which may be invalid; at least "/"."""
     if "|" in text.partition("(")[0]:
         return "/"
@@ -115,7 +121,7 @@ def literal_start(text: str) -> str:
     return found[1] if found else "/"
 
 
-def canonical(path: str) -> str:
+def normalize_path(path: str) -> str:
     """Normalise an exact or prefix `path`: merge slashes, and percent-escape it uniformly.
 
     Raises:
@@ -127,6 +133,6 @@ def canonical(path: str) -> str:
     return quote(decoded, safe=re.sub("[%?#]", "", string.punctuation))
 
 
-def escape(path: str) -> str:
+def escape_path_as_regex(path: str) -> str:
     """Escape a canonical `path` as a regex for rewrites, which see it decoded except `%?#`."""
     return re.sub("%(?!25|3F|23|[01])", r"\\x", re.escape(path))

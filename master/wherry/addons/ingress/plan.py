@@ -5,23 +5,23 @@ from dataclasses import dataclass
 
 from wherry.addons.ingress import sharing, syntax
 from wherry.addons.ingress.challenge import challenge_rules
-from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.cluster import IngressClusterView
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
-from wherry.addons.ingress.ingress import Translated, translate_ingresses
+from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
 from wherry.addons.ingress.routes.http_route import RouteState, translate_routes
 from wherry.addons.ingress.table import (
     STANDARD_PORTS,
     Entry,
     Table,
     TrustedProxies,
-    by_precedence,
+    sort_by_precedence,
 )
-from wherry.addons.ingress.views import CONTROLLER, Class, Ingress, Settings
+from wherry.addons.ingress.views import CONTROLLER, ControllerClass, Ingress, IngressConfigMap
 from wherry.api.objects import Service
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class RoutingPlan:
     """The ingress routing table, and the translated objects from which statuses are written.
 
     `classless` are Ingresses whose class does not exist: no other controller will correct their status.
@@ -29,16 +29,16 @@ class Plan:
 
     table: Table
     service: Service
-    settings: Settings
+    settings: IngressConfigMap
     invalid_settings: Sequence[str]
-    ingresses: Sequence[Translated]
+    ingresses: Sequence[TranslatedIngress]
     classless: Sequence[Ingress]
-    classes: Sequence[Class]
+    classes: Sequence[ControllerClass]
     gateways: Sequence[GatewayState]
     routes: Sequence[RouteState]
 
 
-def plan(cluster: Cluster) -> Plan:
+def build_routing_plan(cluster: IngressClusterView) -> RoutingPlan:
     """Build the routing table from all Ingresses, Gateways and HTTPRoutes.
 
     Where an Ingress and an HTTPRoute have the same match, the Ingress wins.
@@ -46,24 +46,26 @@ def plan(cluster: Cluster) -> Plan:
     ingresses = translate_ingresses(cluster)
     gateways = translate_gateways(cluster)
     routes = translate_routes(cluster, gateways)
-    hosts = sharing.Hosts(cluster, ingresses, routes)
-    sharing.fence(hosts, ingresses, gateways.values(), routes)
-    sharing.limit_passwords(ingresses)
-    certificates = sharing.certificates(hosts, ingresses, gateways.values())
-    listeners = [each for gateway in gateways.values() for each in gateway.listeners if each.serves]
+    hosts = sharing.HostOwners(cluster, ingresses, routes)
+    sharing.enforce_namespace_fences(hosts, ingresses, gateways.values(), routes)
+    sharing.limit_password_hashing(ingresses)
+    certificates = sharing.certificates_by_precedence(hosts, ingresses, gateways.values())
+    listeners = [
+        each for gateway in gateways.values() for each in gateway.listeners if each.can_serve
+    ]
     rules = [rule for each in ingresses for rule in each.rules]
     rules += [rule for each in routes for rule in each.rules]
-    sharing.tell_owners(hosts, ingresses, rules, certificates)
-    proxies, invalid_settings = _settings(cluster.settings)
+    sharing.warn_host_owners(hosts, ingresses, rules, certificates)
+    proxies, invalid_settings = _parse_settings(cluster.settings)
     entries: list[Entry] = [
         proxies,
         *STANDARD_PORTS,
         *(each.port for each in listeners),
         *certificates,
         *challenge_rules(cluster),
-        *by_precedence(rules),
+        *sort_by_precedence(rules),
     ]
-    return Plan(
+    return RoutingPlan(
         table=tuple(dict.fromkeys(entries)),
         service=cluster.own_service,
         settings=cluster.settings,
@@ -82,13 +84,13 @@ def plan(cluster: Cluster) -> Plan:
     )
 
 
-def _settings(settings: Settings) -> tuple[TrustedProxies, list[str]]:
+def _parse_settings(settings: IngressConfigMap) -> tuple[TrustedProxies, list[str]]:
     """Parse the ingress ConfigMap; return its valid `trustedProxies` and error messages."""
     invalid = [f"unknown key {key!r}" for key in sorted(settings.data.keys() - {"trustedProxies"})]
     ranges: list[str] = []
-    for each in syntax.items(settings.data.get("trustedProxies", "")):
+    for each in syntax.split_list(settings.data.get("trustedProxies", "")):
         try:
-            ranges += syntax.ranges(each)
+            ranges += syntax.parse_cidrs(each)
         except ValueError as error:
             invalid.append(f"trustedProxies: {error}")
     return TrustedProxies(tuple(ranges)), invalid

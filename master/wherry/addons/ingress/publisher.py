@@ -5,7 +5,7 @@ from importlib.resources import files
 from typing import Final
 
 from wherry.addons.ingress.cluster import NAME
-from wherry.addons.ingress.status import Outcome
+from wherry.addons.ingress.status import ServedPlan
 from wherry.api.gateway import GROUP
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
 from wherry.api.yaml_text import decode
@@ -20,7 +20,7 @@ _UPSTREAMS: Final = f"{GROUP}/bundle-version"
 """The annotation by which upstream's definitions are known."""
 
 
-class Publisher:
+class StatusPublisher:
     """The controller that writes Ingress and Gateway API statuses, Events and CRDs.
 
     Each object has its own queue key, so that a refused status update delays no other.
@@ -35,18 +35,20 @@ class Publisher:
         self._warnings: dict[tuple[str, str, str], Emit] = {}
         self._warned_at: dict[tuple[str, str, str], float] = {}
 
-    def take(self, outcome: Outcome) -> list[str]:
+    def replace_pending_writes(self, outcome: ServedPlan) -> list[str]:
         """Replace the pending status patches and Events by `outcome`'s; return the queue keys."""
-        self._patches = {f"{p.kind.kind} {p.namespace}/{p.name}": p for p in outcome.patches()}
+        self._patches = {
+            f"{p.kind.kind} {p.namespace}/{p.name}": p for p in outcome.status_patches()
+        }
         self._warnings = {
-            (e.ref.get("uid", ""), e.reason, e.message): e for e in outcome.warnings()
+            (e.ref.get("uid", ""), e.reason, e.message): e for e in outcome.warning_events()
         }
         return [_WARNINGS, *self._patches]
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Return the writes for `key`: one object's status, the warning Events, or the CRDs."""
         if key == DEFINITIONS:
-            return Result(await _definitions(env))
+            return Result(await _apply_crd_actions(env))
         if key == _WARNINGS:
             recent = {each: at for each, at in self._warned_at.items() if env.now - at < _REPEAT_S}
             new = [event for each, event in self._warnings.items() if each not in recent]
@@ -59,7 +61,7 @@ class Publisher:
         return Result([self._patches[key]] if key in self._patches and env.current else ())
 
 
-async def _definitions(env: Environment) -> list[Apply]:
+async def _apply_crd_actions(env: Environment) -> list[Apply]:
     """Return actions that apply Wherry's Gateway API CRDs, except where upstream's exist."""
     document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
     found = []

@@ -10,7 +10,7 @@ T = TypeVar("T")
 D = TypeVar("D")
 
 
-class Reader:
+class AnnotationReader:
     """Parses an Ingress's ingress-nginx annotations; those not yet read remain in `left`."""
 
     def __init__(self, annotations: Mapping[str, str]) -> None:
@@ -25,12 +25,12 @@ class Reader:
         This is for tuning annotations, which are safe to ignore.
         """
         try:
-            return self.guard(name, parse, default)
+            return self.parse_strictly(name, parse, default)
         except ValueError as error:
             self.invalid.append(str(error))
             return default
 
-    def guard(
+    def parse_strictly(
         self, name: str, parse: Callable[[str], T], default: D, *, needed: bool = False
     ) -> T | D:
         """Parse the access-restricting annotation `name`; return `default` if it is absent.
@@ -51,11 +51,11 @@ class Reader:
         except ValueError as error:
             raise ValueError(f"{PREFIX}{name}: {error}") from error
 
-    def flag(self, name: str, *, default: bool = False) -> bool:
+    def parse_boolean(self, name: str, *, default: bool = False) -> bool:
         """Parse the boolean annotation `name`; return `default` if it is absent or invalid."""
-        return self(name, syntax.boolean, default)
+        return self(name, syntax.parse_boolean, default)
 
 
-def one_of(*words: str) -> Callable[[str], str]:
+def choice_parser(*words: str) -> Callable[[str], str]:
     """Return a parser of annotation values that accepts only `words`, ignoring case."""
-    return lambda text: syntax.checked(text.lower(), "|".join(words), " or ".join(words))
+    return lambda text: syntax.require_match(text.lower(), "|".join(words), " or ".join(words))

@@ -27,7 +27,7 @@ _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
-def key_and_chain(data: SecretData) -> str:
+def parse_tls_secret(data: SecretData) -> str:
     """Return a TLS Secret's certificate chain and key as one PEM text for HAProxy.
 
     Both are encoded anew, so that nothing else in the Secret reaches HAProxy.
@@ -36,17 +36,21 @@ def key_and_chain(data: SecretData) -> str:
         ValueError: certificate or key is unreadable, too weak for OpenSSL, or they do not match.
     """
     try:
-        chain = x509.load_pem_x509_certificates(normalize_chain(_text(data.certificate).encode()))
+        chain = x509.load_pem_x509_certificates(
+            normalize_chain(_decode_base64_text(data.certificate).encode())
+        )
         public = chain[0].public_key()
         # Clients have the roots.
         chain[1:] = (each for each in chain[1:] if each.issuer != each.subject)
-        weakness = next(filter(None, map(_weakness, chain)), "")
+        weakness = next(filter(None, map(_describe_weakness, chain)), "")
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise ValueError("tls.crt is not a PEM certificate") from error
     if weakness:
         raise ValueError(f"tls.crt has {weakness}")
     try:
-        key = serialization.load_pem_private_key(normalize_key(_text(data.key).encode()), None)
+        key = serialization.load_pem_private_key(
+            normalize_key(_decode_base64_text(data.key).encode()), None
+        )
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise ValueError("tls.key is not a PEM key without a password") from error
     if key.public_key() != public:
@@ -55,7 +59,7 @@ def key_and_chain(data: SecretData) -> str:
     return b"".join([*(each.public_bytes(Encoding.PEM) for each in chain), private]).decode()
 
 
-def _weakness(certificate: x509.Certificate) -> str:
+def _describe_weakness(certificate: x509.Certificate) -> str:
     """Describe a certificate's key or signature that is too weak for HAProxy, or return "".
 
     HAProxy does not start with a certificate below OpenSSL's security level 2.
@@ -73,13 +77,13 @@ def _weakness(certificate: x509.Certificate) -> str:
 
 
 @functools.lru_cache(maxsize=256)
-def users(data: SecretData) -> Users:
+def parse_htpasswd(data: SecretData) -> Users:
     """Return (user, password hash) pairs from the htpasswd file in a Secret's key `auth`.
 
     Raises:
         ValueError: there are none, or a line is not usable.
     """
-    lines = (each.strip() for each in _text(data.auth).splitlines())
+    lines = (each.strip() for each in _decode_base64_text(data.auth).splitlines())
     found = [_USER.fullmatch(each) for each in lines if each and not each.startswith("#")]
     if not 0 < len(found) <= _MAX_USERS or not all(found):
         raise ValueError(
@@ -89,7 +93,7 @@ def users(data: SecretData) -> Users:
     return tuple({each[1]: each[2] for each in found if each}.items())
 
 
-def hashing_ms(found: Users) -> int:
+def estimate_hashing_ms(found: Users) -> int:
     """Estimate how long HAProxy hashes a password file when it starts, on a slow core."""
     total = 0.0
     for _, hashed in found:
@@ -102,5 +106,5 @@ def hashing_ms(found: Users) -> int:
     return round(total)
 
 
-def _text(value: str | None) -> str:
+def _decode_base64_text(value: str | None) -> str:
     return decode(base64.b64decode(value or ""))

@@ -12,11 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.addons.ingress import secret
-from wherry.addons.ingress.cluster import Cluster
-from wherry.addons.ingress.gateway import GatewayState, Problem
-from wherry.addons.ingress.ingress import Translated
+from wherry.addons.ingress.cluster import IngressClusterView
+from wherry.addons.ingress.gateway import ConditionProblem, GatewayState
+from wherry.addons.ingress.ingress import TranslatedIngress
 from wherry.addons.ingress.routes.http_route import RouteState
-from wherry.addons.ingress.table import Action, Certificate, Match, Rule
+from wherry.addons.ingress.table import Certificate, RequestMatch, RoutingAction, Rule
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.fence import patterns_of
 
@@ -26,38 +26,44 @@ CLUSTER_HASHING_MS: Final = 10_000
 _Age = tuple[str, str, str]
 
 
-def _age(meta: ObjectMeta) -> _Age:
+def _age_key(meta: ObjectMeta) -> _Age:
     return meta.creation_timestamp or "", meta.namespace, meta.name
 
 
-def _namespace(entry: Rule | Certificate) -> str:
+def _owner_namespace(entry: Rule | Certificate) -> str:
     return entry.owner.split("/")[1]
 
 
-class Hosts:
+class HostOwners:
     """The owners of the hosts that Ingresses and HTTPRoutes route."""
 
     def __init__(
-        self, cluster: Cluster, ingresses: Sequence[Translated], routes: Sequence[RouteState]
+        self,
+        cluster: IngressClusterView,
+        ingresses: Sequence[TranslatedIngress],
+        routes: Sequence[RouteState],
     ) -> None:
         self._cluster = cluster
         self._oldest: dict[str, _Age] = {}
         claims = [(each.ingress.metadata, list(each.rules)) for each in ingresses]
         claims += [
-            (each.route.metadata, [r for r in each.rules if not self.borrowed(each, r.match.host)])
+            (
+                each.route.metadata,
+                [r for r in each.rules if not self.why_listener_host_denied(each, r.match.host)],
+            )
             for each in routes
         ]
-        for meta, rules in sorted(claims, key=lambda claim: _age(claim[0])):
+        for meta, rules in sorted(claims, key=lambda claim: _age_key(claim[0])):
             fenced = cluster.is_fenced(meta.namespace)
             for host in {rule.match.host for rule in rules} - {""}:
-                if not (fenced and self.refusal(meta.namespace, host)):
-                    self._oldest.setdefault(host, _age(meta))
+                if not (fenced and self.why_host_denied(meta.namespace, host)):
+                    self._oldest.setdefault(host, _age_key(meta))
 
-    def owner(self, host: str) -> str:
+    def owner_namespace(self, host: str) -> str:
         """Return the namespace that first routed exactly this host; "" if none does."""
         return self._oldest[host][1] if host in self._oldest else ""
 
-    def borrowed(self, state: RouteState, host: str) -> str:
+    def why_listener_host_denied(self, state: RouteState, host: str) -> str:
         """Return why a fenced HTTPRoute may not have `host` from a listener; "" if it may.
 
         Admission checks only the hosts that a route names, and an old route would win by its age.
@@ -67,7 +73,7 @@ class Hosts:
             return f"namespace {namespace} is fenced, so spec.hostnames must name each host"
         return ""
 
-    def refusal(self, namespace: str, host: str) -> str:
+    def why_host_denied(self, namespace: str, host: str) -> str:
         """Return why a fenced namespace may not use `host`; "" if it may, or is not fenced."""
         if not self._cluster.is_fenced(namespace):
             return ""
@@ -80,9 +86,9 @@ class Hosts:
         return f"namespace {namespace} is fenced, and {host} belongs to namespace {owner}"
 
 
-def fence(
-    hosts: Hosts,
-    ingresses: Sequence[Translated],
+def enforce_namespace_fences(
+    hosts: HostOwners,
+    ingresses: Sequence[TranslatedIngress],
     gateways: Iterable[GatewayState],
     routes: Sequence[RouteState],
 ) -> None:
@@ -90,7 +96,9 @@ def fence(
     for each in ingresses:
         spec, namespace = each.ingress.spec, each.ingress.metadata.namespace
         used = {*(rule.match.host for rule in each.rules), *(c.host for c in each.certificates)}
-        refused = {host: why for host in sorted(used) if (why := hosts.refusal(namespace, host))}
+        refused = {
+            host: why for host in sorted(used) if (why := hosts.why_host_denied(namespace, host))
+        }
         if not refused:
             continue
         each.rules = [rule for rule in each.rules if rule.match.host not in refused]
@@ -101,57 +109,65 @@ def fence(
     for route in routes:
         for rule, index in list(route.rules.items()):
             namespace, host = route.route.metadata.namespace, rule.match.host
-            if why := hosts.refusal(namespace, host) or hosts.borrowed(route, host):
+            if why := hosts.why_host_denied(namespace, host) or hosts.why_listener_host_denied(
+                route, host
+            ):
                 del route.rules[rule]
                 route.invalid[index] = why
     for gateway in gateways:
         for listener in (each for each in gateway.listeners if each.certificates):
-            if why := hosts.refusal(gateway.gateway.metadata.namespace, listener.spec.hostname):
+            if why := hosts.why_host_denied(
+                gateway.gateway.metadata.namespace, listener.spec.hostname
+            ):
                 listener.certificates = []
-                listener.unresolved = Problem("RefNotPermitted", why)
+                listener.unresolved = ConditionProblem("RefNotPermitted", why)
 
 
-def limit_passwords(ingresses: Sequence[Translated]) -> None:
+def limit_password_hashing(ingresses: Sequence[TranslatedIngress]) -> None:
     """Close the Ingresses whose password files would delay the changes of all others.
 
     A namespace's oldest Ingresses get its share. If all shares are too much, the largest goes.
     """
     files: dict[str, dict[secret.Users, int]] = defaultdict(dict)  # their cost, by namespace
-    for each in sorted(ingresses, key=lambda each: _age(each.ingress.metadata)):
+    for each in sorted(ingresses, key=lambda each: _age_key(each.ingress.metadata)):
         own = files[each.ingress.metadata.namespace]
-        if (users := _users(each)) and users not in own:
-            cost_ms = secret.hashing_ms(users)
+        if (users := _basic_auth_users(each)) and users not in own:
+            cost_ms = secret.estimate_hashing_ms(users)
             if sum(own.values()) + cost_ms <= NAMESPACE_HASHING_MS:
                 own[users] = cost_ms
             else:
-                _close(each, "TooManyPasswords", "its namespace", NAMESPACE_HASHING_MS)
+                _reject_slow_password_file(
+                    each, "TooManyPasswords", "its namespace", NAMESPACE_HASHING_MS
+                )
     costs = Counter({namespace: sum(own.values()) for namespace, own in sorted(files.items())})
     while costs.total() > CLUSTER_HASHING_MS:
         ((largest, _),) = costs.most_common(1)
         del costs[largest]
         for each in ingresses:
-            if each.ingress.metadata.namespace == largest and _users(each):
-                _close(each, "Rejected", "all namespaces", CLUSTER_HASHING_MS)
+            if each.ingress.metadata.namespace == largest and _basic_auth_users(each):
+                _reject_slow_password_file(each, "Rejected", "all namespaces", CLUSTER_HASHING_MS)
 
 
-def _users(ingress: Translated) -> secret.Users:
+def _basic_auth_users(ingress: TranslatedIngress) -> secret.Users:
     return next((rule.action.auth.users for rule in ingress.rules if rule.action.auth), ())
 
 
-def _close(ingress: Translated, reason: str, whose: str, most_ms: int) -> None:
+def _reject_slow_password_file(
+    ingress: TranslatedIngress, reason: str, whose: str, most_ms: int
+) -> None:
     why = (
         f"HAProxy would need more than {most_ms // 1000} s at each change for the password files "
         f"of {whose}; use fewer users, or htpasswd -B without -C"
     )
     ingress.warnings.insert(0, (reason, why))
     ingress.rules = [
-        replace(rule, action=Action(status=503)) if rule.action.auth else rule
+        replace(rule, action=RoutingAction(status=503)) if rule.action.auth else rule
         for rule in ingress.rules
     ]
 
 
-def certificates(
-    hosts: Hosts, ingresses: Sequence[Translated], gateways: Iterable[GatewayState]
+def certificates_by_precedence(
+    hosts: HostOwners, ingresses: Sequence[TranslatedIngress], gateways: Iterable[GatewayState]
 ) -> list[Certificate]:
     """Return the certificates in order of precedence: the oldest object that names a host wins.
 
@@ -160,24 +176,26 @@ def certificates(
     main = [each for each in ingresses if each.canary is None]
     lists = [(each.ingress.metadata, each.certificates) for each in main]
     for gateway in gateways:
-        serving = (each for each in gateway.listeners if each.serves)
+        serving = (each for each in gateway.listeners if each.can_serve)
         lists += [(gateway.gateway.metadata, each.certificates) for each in serving]
     defaults = [one for _, found in lists for one in found if not one.host]
-    lists.sort(key=lambda each: _age(each[0]))
+    lists.sort(key=lambda each: _age_key(each[0]))
     named = [one for _, found in lists for one in found if one.host]
-    held = {(_namespace(one), one.port, one.host) for one in named}
+    held = {(_owner_namespace(one), one.port, one.host) for one in named}
 
     def is_displaced(one: Certificate) -> bool:
-        owner = hosts.owner(one.host)
+        owner = hosts.owner_namespace(one.host)
         covering = patterns_of(one.host)[:2]  # a certificate's wildcard is one label
-        return owner != _namespace(one) and any((owner, one.port, h) in held for h in covering)
+        return owner != _owner_namespace(one) and any(
+            (owner, one.port, h) in held for h in covering
+        )
 
     return [*defaults, *(one for one in named if not is_displaced(one))]
 
 
-def tell_owners(
-    hosts: Hosts,
-    ingresses: Sequence[Translated],
+def warn_host_owners(
+    hosts: HostOwners,
+    ingresses: Sequence[TranslatedIngress],
     rules: Iterable[Rule],
     served: Iterable[Certificate],
 ) -> None:
@@ -185,7 +203,7 @@ def tell_owners(
 
     `rules` and `served` are in order of precedence.
     """
-    first_rules: dict[tuple[int, Match], Rule] = {}
+    first_rules: dict[tuple[int, RequestMatch], Rule] = {}
     for rule in rules:
         first_rules.setdefault((rule.port, rule.match), rule)
     first_certificates: dict[tuple[int, str], Certificate] = {}
@@ -195,12 +213,12 @@ def tell_owners(
     entries: list[Rule | Certificate] = [*first_rules.values(), *first_certificates.values()]
     for entry in entries:
         host = entry.match.host if isinstance(entry, Rule) else entry.host
-        if hosts.owner(host) not in ("", _namespace(entry)):
+        if hosts.owner_namespace(host) not in ("", _owner_namespace(entry)):
             what = repr(host + entry.match.path) if isinstance(entry, Rule) else ""
             guests[host].setdefault(entry.owner, what or f"the certificate of {host}")
     for each in ingresses:
         for host in sorted({rule.match.host for rule in each.rules} & guests.keys()):
-            if hosts.owner(host) == each.ingress.metadata.namespace:
+            if hosts.owner_namespace(host) == each.ingress.metadata.namespace:
                 (guest, what), *others = guests[host].items()
                 more = f", and {len(others)} more objects use that host" if others else ""
                 text = f"{what} is served by {guest}, of another namespace{more}"

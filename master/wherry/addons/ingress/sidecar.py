@@ -14,7 +14,7 @@ from wherry.control.framework import NOTHING, Caches, Environment, Patch, Result
 _KEY: Final = f"{NAMESPACE}/{NAME}"
 
 
-def _keys(_caches: Caches, old: Meta | None, new: Meta | None) -> list[str]:
+def _reconcile_keys(_caches: Caches, old: Meta | None, new: Meta | None) -> list[str]:
     return [_KEY] if (new or old or Meta()).metadata.key in (_KEY, mesh.INJECTION) else []
 
 
@@ -23,7 +23,10 @@ class SidecarController:
 
     name = "ingress-sidecar"
     indices = ()
-    sources = (Source(DAEMON_SET, _keys), Source(MUTATING_ADMISSION_POLICY_BINDING, _keys))
+    sources = (
+        Source(DAEMON_SET, _reconcile_keys),
+        Source(MUTATING_ADMISSION_POLICY_BINDING, _reconcile_keys),
+    )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Add or remove the sidecar injection label in the pod template of HAProxy's DaemonSet."""

@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
-from wherry.addons.ingress.plan import Plan
+from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
+from wherry.addons.ingress.plan import RoutingPlan
 from wherry.addons.ingress.routes.http_route import RouteState
 from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Port
 from wherry.addons.ingress.views import CONTROLLER
@@ -27,22 +27,24 @@ _MAX_EVENTS: Final = 10
 queue."""
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
 _TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
-_NO_ADDRESS: Final = Problem("AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address")
-_NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not supported")
+_NO_ADDRESS: Final = ConditionProblem(
+    "AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address"
+)
+_NO_PARAMETERS: Final = ConditionProblem("InvalidParameters", "parametersRef is not supported")
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ServedPlan:
     """A routing plan that HAProxy serves as of `now`, minus the `refused` entries.
 
     Its methods yield the resulting status patches and Events.
     """
 
-    plan: Plan
+    plan: RoutingPlan
     refused: Mapping[Entry, str]
     now: float
 
-    def warnings(self) -> Iterator[Emit]:
+    def warning_events(self) -> Iterator[Emit]:
         """Yield warning Events for Ingresses, which have no conditions, and the ConfigMap."""
         if invalid := "; ".join(self.plan.invalid_settings):
             yield warning(CONFIG_MAP, self.plan.settings.metadata, "InvalidSetting", invalid)
@@ -52,20 +54,22 @@ class Outcome:
             for reason, message in list(dict.fromkeys((*each.warnings, *refusals)))[:_MAX_EVENTS]:
                 yield warning(INGRESS, each.ingress.metadata, reason, message)
 
-    def patches(self) -> Iterator[Patch]:
+    def status_patches(self) -> Iterator[Patch]:
         """Yield patches for outdated Ingress and Gateway API statuses and the Service's ports."""
-        yield from self._service_ports()
-        yield from self._ingresses()
+        yield from self._service_port_patches()
+        yield from self._ingress_status_patches()
         for each in self.plan.classes:
             problem = _NO_PARAMETERS if each.spec.parameters_ref else None
-            conditions = self._conditions(each, each.status, {"Accepted": problem})
-            yield from _if_changed(GATEWAY_CLASS, each, {"conditions": conditions})
+            conditions = self._updated_conditions(each, each.status, {"Accepted": problem})
+            yield from _patch_if_changed(GATEWAY_CLASS, each, {"conditions": conditions})
         for gateway in self.plan.gateways:
-            yield from _if_changed(GATEWAY, gateway.gateway, self._gateway(gateway))
+            yield from _patch_if_changed(GATEWAY, gateway.gateway, self._gateway_status(gateway))
         for route in self.plan.routes:
-            yield from _if_changed(HTTP_ROUTE, route.route, {"parents": self._parents(route)})
+            yield from _patch_if_changed(
+                HTTP_ROUTE, route.route, {"parents": self._route_parent_statuses(route)}
+            )
 
-    def _service_ports(self) -> Iterator[Patch]:
+    def _service_port_patches(self) -> Iterator[Patch]:
         """Yield a patch that gives the ingress Service one port for each Gateway listener port.
 
         Ports that others have added to the Service stay.
@@ -84,7 +88,7 @@ class Outcome:
             value = {"ports": null_free(msgspec.to_builtins(desired))}
             yield patch(SERVICE, service.metadata, {"spec": value})
 
-    def _ingresses(self) -> Iterator[Patch]:
+    def _ingress_status_patches(self) -> Iterator[Patch]:
         addresses = [
             {"ip": each.ip} if each.ip else {"hostname": each.hostname}
             for each in self.plan.service.status.load_balancer.ingress
@@ -97,32 +101,32 @@ class Outcome:
             if ingress.status == desired:
                 yield patch_status(INGRESS, ingress.metadata, {"loadBalancer": {"ingress": None}})
 
-    def _gateway(self, state: GatewayState) -> Json:
+    def _gateway_status(self, state: GatewayState) -> Json:
         gateway = state.gateway
         addresses = [
             {"type": "IPAddress" if each.ip else "Hostname", "value": each.ip or each.hostname}
             for each in self.plan.service.status.load_balancer.ingress[:16]  # the schema's limit
         ]
         old = {each["name"]: each for each in gateway.status.get("listeners", ())}
-        problems = {each.spec.name: self._listener(each) for each in state.listeners}
+        problems = {each.spec.name: self._listener_problems(each) for each in state.listeners}
         broken = [name for name, found in problems.items() if found["Programmed"]]
-        invalid = Problem("ListenersNotValid", f"see the listeners {', '.join(broken)}")
+        invalid = ConditionProblem("ListenersNotValid", f"see the listeners {', '.join(broken)}")
         unaccepted = state.unaccepted or (invalid if broken else None)
         serving = len(broken) < len(problems)
         pending = None if addresses else _NO_ADDRESS
-        unprogrammed = pending if serving else Problem("Invalid", invalid.message)
+        unprogrammed = pending if serving else ConditionProblem("Invalid", invalid.message)
         verdicts = {"Accepted": unaccepted, "Programmed": unprogrammed}
         return {
             "addresses": addresses if serving else [],
-            "conditions": self._conditions(
+            "conditions": self._updated_conditions(
                 gateway, gateway.status, verdicts, "Accepted" if serving else ""
             ),
             "listeners": [
                 {
                     "name": each.spec.name,
                     "attachedRoutes": len(each.routes),
-                    "supportedKinds": [_HTTP_ROUTE] if each.takes_http_routes else [],
-                    "conditions": self._conditions(
+                    "supportedKinds": [_HTTP_ROUTE] if each.allows_http_routes else [],
+                    "conditions": self._updated_conditions(
                         gateway, old.get(each.spec.name, {}), problems[each.spec.name]
                     ),
                 }
@@ -130,36 +134,40 @@ class Outcome:
             ],
         }
 
-    def _listener(self, state: ListenerState) -> dict[str, Problem | None]:
-        unaccepted = state.unaccepted or self._unavailable(state.port)
-        rejected = self._refusal("InvalidCertificateRef", *state.certificates)
-        cause = unaccepted or rejected or (None if state.serves else state.unresolved)
+    def _listener_problems(self, state: ListenerState) -> dict[str, ConditionProblem | None]:
+        unaccepted = state.unaccepted or self._port_problem(state.port)
+        rejected = self._refused_entry_problem("InvalidCertificateRef", *state.certificates)
+        cause = unaccepted or rejected or (None if state.can_serve else state.unresolved)
         conflict = unaccepted is not None and unaccepted.reason == "ProtocolConflict"
         return {
             "Accepted": unaccepted,
             "Conflicted": unaccepted if conflict else None,
             "ResolvedRefs": state.unresolved or rejected,
-            "Programmed": Problem("Invalid", cause.message) if cause else None,
+            "Programmed": ConditionProblem("Invalid", cause.message) if cause else None,
         }
 
-    def _unavailable(self, port: Port) -> Problem | None:
+    def _port_problem(self, port: Port) -> ConditionProblem | None:
         for address in self.plan.service.status.load_balancer.ingress:
             for each in address.ports:
                 if each.error and each.port == port.number:
-                    return Problem("PortUnavailable", f"Service {NAMESPACE}/{NAME}: {each.error}")
-        return self._refusal("PortUnavailable", port)
+                    return ConditionProblem(
+                        "PortUnavailable", f"Service {NAMESPACE}/{NAME}: {each.error}"
+                    )
+        return self._refused_entry_problem("PortUnavailable", port)
 
-    def _refusal(self, reason: str, *entries: Entry) -> Problem | None:
-        return next((Problem(reason, self.refused[e]) for e in entries if e in self.refused), None)
+    def _refused_entry_problem(self, reason: str, *entries: Entry) -> ConditionProblem | None:
+        return next(
+            (ConditionProblem(reason, self.refused[e]) for e in entries if e in self.refused), None
+        )
 
-    def _parents(self, state: RouteState) -> list[Json]:
+    def _route_parent_statuses(self, state: RouteState) -> list[Json]:
         """Return an HTTPRoute's new `status.parents`, keeping other controllers' entries."""
         refused = {
             at: self.refused[rule] for rule, at in state.rules.items() if rule in self.refused
         }
         invalid = sorted((state.invalid | refused).items())
         dropped = "; ".join(f"Dropped Rule {index}: {why}" for index, why in invalid)
-        unsupported = Problem("UnsupportedValue", dropped) if invalid else None
+        unsupported = ConditionProblem("UnsupportedValue", dropped) if invalid else None
         partly = 0 < len(invalid) < len(state.route.spec.rules)
         old: list[Json] = state.route.status.get("parents", [])
         own = [each for each in old if each["controllerName"] == CONTROLLER]
@@ -172,14 +180,18 @@ class Outcome:
                 "PartiallyInvalid": unsupported if partly and not problem else None,
             }
             before = next((each for each in own if each["parentRef"] == parent), {})
-            conditions = self._conditions(state.route, before, verdicts)
+            conditions = self._updated_conditions(state.route, before, verdicts)
             new.append(
                 {"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}
             )
         return old if new == own else [each for each in old if each not in own] + new
 
-    def _conditions(
-        self, of: Object, old: Json, verdicts: Mapping[str, Problem | None], true_anyway: str = ""
+    def _updated_conditions(
+        self,
+        of: Object,
+        old: Json,
+        verdicts: Mapping[str, ConditionProblem | None],
+        true_anyway: str = "",
     ) -> list[Json]:
         """Return the conditions in `old`, updated by `verdicts` (type to problem, None if fine).
 
@@ -203,6 +215,6 @@ class Outcome:
         return list(found.values())
 
 
-def _if_changed(kind: Kind, of: Object, lists: Json) -> Iterator[Patch]:
+def _patch_if_changed(kind: Kind, of: Object, lists: Json) -> Iterator[Patch]:
     if any(of.status.get(name, []) != value for name, value in lists.items()):
         yield patch_status(kind, of.metadata, lists)

@@ -29,7 +29,7 @@ PathType = Literal["exact", "prefix", "regex", "regex-prefix"]
 Endpoint = tuple[str, int]
 
 
-class Field(Struct, frozen=True):
+class FieldMatch(Struct, frozen=True):
     """A header or query parameter that a request must have."""
 
     name: str
@@ -37,7 +37,7 @@ class Field(Struct, frozen=True):
     regex: bool = False
 
 
-class Session(Struct, frozen=True, kw_only=True):
+class SessionPersistence(Struct, frozen=True, kw_only=True):
     """The session persistence of one backend of an HTTPRoute's rule.
 
     Clients hold a token in the cookie `name`, or in the header `name` if `header` is set.
@@ -58,7 +58,7 @@ class Session(Struct, frozen=True, kw_only=True):
     permanent: bool
 
 
-class Match(Struct, frozen=True, kw_only=True):
+class RequestMatch(Struct, frozen=True, kw_only=True):
     """The conditions under which a routing rule applies to an HTTP request.
 
     Attributes:
@@ -78,14 +78,14 @@ class Match(Struct, frozen=True, kw_only=True):
     path_type: PathType = "prefix"
     path: str = "/"
     method: str = ""
-    headers: tuple[Field, ...] = ()
-    query: tuple[Field, ...] = ()
+    headers: tuple[FieldMatch, ...] = ()
+    query: tuple[FieldMatch, ...] = ()
     below: int = ALL
-    session: Session | None = None
+    session: SessionPersistence | None = None
     fallback: bool = False
 
 
-class Rewrite(Struct, frozen=True):
+class UrlRewrite(Struct, frozen=True):
     r"""A URL rewrite: `target` replaces the path, and `\1` in it is a group of `pattern`.
 
     `query` may use groups too, and is put before the request's own query; "" removes that query.
@@ -144,7 +144,7 @@ class ForwardAuth(Struct, frozen=True, kw_only=True):
         signin: Where the client is sent at 401.
     """
 
-    to: "Action"
+    to: "RoutingAction"
     host: str
     method: str
     path: str
@@ -153,7 +153,7 @@ class ForwardAuth(Struct, frozen=True, kw_only=True):
     signin: str
 
 
-class Action(Struct, frozen=True, kw_only=True):
+class RoutingAction(Struct, frozen=True, kw_only=True):
     """What HAProxy does with a request that matches a routing rule.
 
     The steps run in the order of the fields; 0 and "" leave a step out.
@@ -180,11 +180,11 @@ class Action(Struct, frozen=True, kw_only=True):
     acme: bool = False
     thumbprint: str = ""
     status: int = 0
-    rewrite: Rewrite | None = None
+    rewrite: UrlRewrite | None = None
     redirect: Redirect | None = None
     request_headers: tuple[HeaderChange, ...] = ()
     cookie: str = ""
-    session: Session | None = None
+    session: SessionPersistence | None = None
     endpoints: tuple[Endpoint, ...] = ()
     outside: Endpoint | None = None
     server_name: str = ""
@@ -196,7 +196,7 @@ class Action(Struct, frozen=True, kw_only=True):
     response_headers: tuple[HeaderChange, ...] = ()
 
     @property
-    def protects(self) -> bool:
+    def restricts_access(self) -> bool:
         """Tell whether the action restricts access: by address, by login or by a fixed status."""
         return bool(self.allow or self.deny or self.auth or self.forward or self.status)
 
@@ -225,8 +225,8 @@ class Rule(Struct, frozen=True, tag=True):
 
     owner: str
     port: int
-    match: Match
-    action: Action
+    match: RequestMatch
+    action: RoutingAction
 
 
 class TrustedProxies(Struct, frozen=True, tag=True):
@@ -240,13 +240,13 @@ Table = tuple[Entry, ...]
 STANDARD_PORTS: Final = (Port(HTTP, tls=False), Port(HTTPS, tls=True))
 
 
-def by_precedence(rules: Iterable[Rule]) -> list[Rule]:
+def sort_by_precedence(rules: Iterable[Rule]) -> list[Rule]:
     """Sort routing rules stably by Gateway API's precedence, which agrees with Ingress's."""
 
-    def rank(rule: Rule) -> tuple[int, ...]:
+    def precedence_key(rule: Rule) -> tuple[int, ...]:
         match = rule.match
         return (
-            *specificity(match.host),
+            *host_specificity(match.host),
             not match.fallback,
             match.path_type == "exact",
             len(match.path.rstrip("/")),
@@ -255,33 +255,37 @@ def by_precedence(rules: Iterable[Rule]) -> list[Rule]:
             len(match.query),
         )
 
-    return sorted(rules, key=rank, reverse=True)
+    return sorted(rules, key=precedence_key, reverse=True)
 
 
-def specificity(host: str) -> tuple[bool, int]:
+def host_specificity(host: str) -> tuple[bool, int]:
     """Return a host's sort key: "" < `*.com` < `*.example.com` < any exact name, as `a.com`."""
     return host[:1] not in ("", "*"), len(host)
 
 
-def covers(wider: str, host: str) -> bool:
+def pattern_covers_host(wider: str, host: str) -> bool:
     """Tell whether the hostname pattern `wider` covers `host`; `*` is one or more labels."""
     return wider in ("", host) or (wider.startswith("*.") and host.endswith(wider[1:]))
 
 
-def checked_path(path_type: PathType, text: str) -> str:
+def validate_route_path(path_type: PathType, text: str) -> str:
     """Validate a route's path; return a regex unchanged, and any other path normalised.
 
     Raises:
         ValueError: `text` is an unsupported regular expression, or has an escaped NUL.
     """
-    return pattern.checked(text) if path_type.startswith("regex") else pattern.canonical(text)
+    return (
+        pattern.validate_regex(text)
+        if path_type.startswith("regex")
+        else pattern.normalize_path(text)
+    )
 
 
-def path_pattern(match: Match) -> str:
+def path_pattern(match: RequestMatch) -> str:
     """Return a regular expression, to be anchored at the start, for the paths of `match`."""
     if match.path_type == "exact":
-        return f"{pattern.escape(match.path)}$"
+        return f"{pattern.escape_path_as_regex(match.path)}$"
     if match.path_type == "prefix":
-        return f"{pattern.escape(match.path.rstrip('/'))}(/.*)?$"
-    decoded = pattern.for_decoded(match.path)
+        return f"{pattern.escape_path_as_regex(match.path.rstrip('/'))}(/.*)?$"
+    decoded = pattern.regex_for_decoded_path(match.path)
     return f"(?:{decoded})$" if match.path_type == "regex" else f"(?i:{decoded})"

@@ -24,14 +24,14 @@ _ALIASES: Final = {
 }
 
 
-def template(text: str, *, groups: bool = False) -> str:
+def normalize_variables(text: str, *, groups: bool = False) -> str:
     r"""Return `text` with each nginx variable as `${name}`; with `groups`, `$1` becomes `\1`.
 
     Raises:
         ValueError: a variable is unknown.
     """
 
-    def spell(found: re.Match[str]) -> str:
+    def normalize_variable(found: re.Match[str]) -> str:
         name = found[1] or found[2] or ""
         name = _ALIASES.get(name, name)
         if groups and re.fullmatch("[1-9]", name):
@@ -40,4 +40,4 @@ def template(text: str, *, groups: bool = False) -> str:
             return f"${{{name}}}"
         raise ValueError(f"the variable {found[0][:80]} is not supported")
 
-    return re.sub(r"\$(?:\{(\w+)\}|(\d|\w+))?", spell, text, flags=re.ASCII)
+    return re.sub(r"\$(?:\{(\w+)\}|(\d|\w+))?", normalize_variable, text, flags=re.ASCII)

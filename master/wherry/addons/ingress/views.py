@@ -28,7 +28,7 @@ class Secret(Object, frozen=True, kw_only=True):
     data: SecretData = SecretData()
 
 
-class Settings(Object, frozen=True, kw_only=True):
+class IngressConfigMap(Object, frozen=True, kw_only=True):
     """The ingress controller's ConfigMap, `kube-system/wherry-ingress`."""
 
     data: dict[str, str] = {}
@@ -97,7 +97,7 @@ class Ingress(Object, frozen=True, kw_only=True):
     spec: IngressSpec = IngressSpec()
 
 
-class ClassSpec(View, frozen=True, kw_only=True):
+class ControllerClassSpec(View, frozen=True, kw_only=True):
     """The spec of an IngressClass (`controller`) or GatewayClass (`controllerName` etc.)."""
 
     controller: str = ""
@@ -105,7 +105,7 @@ class ClassSpec(View, frozen=True, kw_only=True):
     parameters_ref: Any = None
 
 
-class Class(Object, frozen=True, kw_only=True):
+class ControllerClass(Object, frozen=True, kw_only=True):
     """An IngressClass or GatewayClass."""
 
-    spec: ClassSpec = ClassSpec()
+    spec: ControllerClassSpec = ControllerClassSpec()

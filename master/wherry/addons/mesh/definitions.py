@@ -24,7 +24,7 @@ from wherry.addons.mesh.views import (
     PEER_AUTHENTICATION,
     SPECS,
     VIRTUAL_SERVICE,
-    Filled,
+    NonEmptyView,
 )
 from wherry.api import Json, kinds, mesh
 from wherry.api.gateway import HTTP_ROUTE, RouteSpec
@@ -47,12 +47,12 @@ _SCALARS: Final[dict[type, str]] = {
 }
 
 
-def is_istios(definition: ObjectMeta) -> bool:
+def is_real_istio_crd(definition: ObjectMeta) -> bool:
     """Tell whether a CRD comes from a real Istio, even one applied over Wherry's own."""
     return definition.name.endswith(".istio.io") and not mesh.is_own_definition(definition)
 
 
-def definitions() -> Iterator[Json]:
+def build_crds() -> Iterator[Json]:
     """Yield the CustomResourceDefinition of each Istio kind that the mesh supports."""
     for kind, spec in SPECS.items():
         short, column, path = _SHORT_NAME_AND_COLUMN[kind]
@@ -61,7 +61,7 @@ def definitions() -> Iterator[Json]:
             "type": "object",
             "description": spec.__doc__,
             "required": ["spec"] if kind.group == NETWORKING else [],
-            "properties": {"spec": _schema(inspect.type_info(spec)), "status": _KEEP},
+            "properties": {"spec": _openapi_schema(inspect.type_info(spec)), "status": _KEEP},
         }
         version = {
             "served": True,
@@ -80,7 +80,7 @@ def definitions() -> Iterator[Json]:
             ],
         }
         names = ["v1", "v1beta1", *(["v1alpha3"] if kind.group == NETWORKING else [])]
-        yield _object(
+        yield _build_manifest(
             kinds.CUSTOM_RESOURCE_DEFINITION,
             kind.qualified,
             group=kind.group,
@@ -95,13 +95,13 @@ def definitions() -> Iterator[Json]:
         )
 
 
-def guards() -> Iterator[tuple[Kind, Json]]:
+def build_admission_policies() -> Iterator[tuple[Kind, Json]]:
     """Yield the ValidatingAdmissionPolicies and bindings that check mesh routes and policies.
 
     `manifests/pilot.yaml` lists their names too.
     """
     for kind, spec in SPECS.items():
-        unknown = _listed(_unknown, spec)
+        unknown = _flat_list_cel(_unknown_fields_cel, spec)
         message = "Wherry's mesh does not serve "
         hint = f"; kubectl explain {kind.kind.lower()}.spec --recursive lists what it serves"
         served = {
@@ -109,17 +109,24 @@ def guards() -> Iterator[tuple[Kind, Json]]:
             "messageExpression": f'"{message}" + variables.unknown.join(", ") + "{hint}"',
             "message": f"{message}one of these fields{hint}",
         }
-        checks = _checks(spec, rules.RULES[kind])
+        checks = _policy_validations(spec, rules.RULES[kind])
         checks["variables"].insert(0, {"name": "unknown", "expression": unknown})
         checks["validations"].insert(0, served)
-        yield from _guard(kind.qualified, [kind], _NEW_SPEC, checks)
+        yield from _policy_and_binding(kind.qualified, [kind], _NEW_SPEC, checks)
     condition = f"{_NEW_SPEC} && {rules.HAS_SERVICE_PARENT}"
-    yield from _guard(
-        "wherry-mesh-httproutes", [HTTP_ROUTE], condition, _checks(RouteSpec, rules.HTTP_ROUTE)
+    yield from _policy_and_binding(
+        "wherry-mesh-httproutes",
+        [HTTP_ROUTE],
+        condition,
+        _policy_validations(RouteSpec, rules.HTTP_ROUTE),
     )
-    warnings = _checks(SPECS[AUTHORIZATION_POLICY], rules.WARNINGS)
-    yield from _guard("wherry-mesh-advice", [AUTHORIZATION_POLICY], _NEW_SPEC, warnings, "Warn")
-    yield from _guard("wherry-mesh-dry-run", list(SPECS), _NEW_DRY_RUN, {"validations": [_DRY_RUN]})
+    warnings = _policy_validations(SPECS[AUTHORIZATION_POLICY], rules.WARNINGS)
+    yield from _policy_and_binding(
+        "wherry-mesh-advice", [AUTHORIZATION_POLICY], _NEW_SPEC, warnings, "Warn"
+    )
+    yield from _policy_and_binding(
+        "wherry-mesh-dry-run", list(SPECS), _NEW_DRY_RUN, {"validations": [_DRY_RUN]}
+    )
 
 
 _NEW_SPEC: Final = "has(object.spec) && (oldObject == null || oldObject.?spec != object.?spec)"
@@ -135,7 +142,7 @@ _DRY_RUN: Final = {
 }
 
 
-def _guard(
+def _policy_and_binding(
     name: str, of: list[Kind], condition: str, checks: Json, action: str = "Deny"
 ) -> Iterator[tuple[Kind, Json]]:
     writes = {"apiVersions": ["*"], "operations": ["CREATE", "UPDATE"]}
@@ -145,11 +152,11 @@ def _guard(
         "matchConstraints": {"resourceRules": resources},
         "matchConditions": [{"name": "new-spec", "expression": condition}],
     }
-    yield policy, _object(policy, name, **matches, **checks)
-    yield binding, _object(binding, name, policyName=name, validationActions=[action])
+    yield policy, _build_manifest(policy, name, **matches, **checks)
+    yield binding, _build_manifest(binding, name, policyName=name, validationActions=[action])
 
 
-def _checks(spec: type, given: tuple[rules.Rule, ...]) -> Json:
+def _policy_validations(spec: type, given: tuple[rules.ValidationRule, ...]) -> Json:
     """Return an admission policy's `variables` and `validations` for the rules `given`.
 
     Each rule gets a CEL variable that lists the paths and values in `spec` that break it.
@@ -158,50 +165,52 @@ def _checks(spec: type, given: tuple[rules.Rule, ...]) -> Json:
     for rule in given:
         path, value = (f"string(variables.{rule.name}[{n}])" for n in (0, 1))
         said = f"""{path} + ({value} == '' ? ' ' : ': ' + strings.quote({value}) + ' ')"""
-        listed = _listed(partial(_broken, rule), spec)
+        listed = _flat_list_cel(partial(_rule_violation_cel, rule), spec)
         found["variables"].append({"name": rule.name, "expression": listed})
         found["validations"].append(
             {
                 "expression": f"size(variables.{rule.name}) == 0",
-                "messageExpression": f"{said} + {rules.quoted(rule.message)}",
+                "messageExpression": f"{said} + {rules.cel_string_literal(rule.message)}",
                 "message": f"a value {rule.message}",
             }
         )
     return found
 
 
-def _object(kind: Kind, name: str, **spec: Any) -> Json:
+def _build_manifest(kind: Kind, name: str, **spec: Any) -> Json:
     meta = {"name": name, "labels": mesh.DEFINITION_LABELS}
     return {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": meta, "spec": spec}
 
 
-def _bare(of: inspect.Type) -> tuple[inspect.Type, str]:
+def _unwrap_type(of: inspect.Type) -> tuple[inspect.Type, str]:
     """Unwrap a msgspec type from `| None` and `Annotated`; return it and its pattern's error.
 
     The error message is "" if the type has no title of its own.
     """
     if isinstance(of, inspect.UnionType):
-        return _bare(next(each for each in of.types if not isinstance(each, inspect.NoneType)))
+        return _unwrap_type(
+            next(each for each in of.types if not isinstance(each, inspect.NoneType))
+        )
     if isinstance(of, inspect.Metadata):
         return of.type, (of.extra_json_schema or {})["title"]
     return of, ""
 
 
-def _schema(given: inspect.Type) -> Json:
-    of, message = _bare(given)
+def _openapi_schema(given: inspect.Type) -> Json:
+    of, message = _unwrap_type(given)
     if isinstance(of, inspect.StructType):
         return _KEEP | {
             "description": of.cls.__doc__,
-            "properties": {each.encode_name: _schema(each.type) for each in of.fields},
+            "properties": {each.encode_name: _openapi_schema(each.type) for each in of.fields},
             "required": [each.encode_name for each in of.fields if each.required],
-            **({"minProperties": 1} if issubclass(of.cls, Filled) else {}),
+            **({"minProperties": 1} if issubclass(of.cls, NonEmptyView) else {}),
         }
     if isinstance(of, inspect.DictType):
-        return {"type": "object", "additionalProperties": _schema(of.value_type)}
+        return {"type": "object", "additionalProperties": _openapi_schema(of.value_type)}
     if isinstance(of, inspect.LiteralType):
         return {"type": "string", "enum": list(of.values)}
     if isinstance(of, inspect.ListType):
-        found = {"type": "array", "items": _schema(of.item_type)}
+        found = {"type": "array", "items": _openapi_schema(of.item_type)}
         bounds = {"min_length": "minItems", "max_length": "maxItems"}
     else:
         found, bounds = {"type": _SCALARS[type(of)]}, _BOUNDS | {"max_length": "maxLength"}
@@ -217,7 +226,7 @@ _Visit = Callable[[inspect.Type, str, str], str]
 or ""."""
 
 
-def _unknown(of: inspect.Type, value: str, path: str) -> str:
+def _unknown_fields_cel(of: inspect.Type, value: str, path: str) -> str:
     """Return CEL that lists the paths of unknown fields in `value`; "" if it is no struct."""
     if not isinstance(of, inspect.StructType):
         return ""
@@ -225,7 +234,7 @@ def _unknown(of: inspect.Type, value: str, path: str) -> str:
     return f"{value}.map(k, !(k in {names}), '{path}.' + k)"
 
 
-def _broken(rule: rules.Rule, of: inspect.Type, value: str, path: str) -> str:
+def _rule_violation_cel(rule: rules.ValidationRule, of: inspect.Type, value: str, path: str) -> str:
     """Return CEL that gives `[path, value]` if `value` breaks `rule`; "" if it does not apply."""
     if not re.search(f"({rule.paths})$", path):
         return ""
@@ -234,37 +243,37 @@ def _broken(rule: rules.Rule, of: inspect.Type, value: str, path: str) -> str:
     return f"(({holds}) ? [] : ['{path.removesuffix(rules.KEYS)}', string({shown})])"
 
 
-def _listed(visit: _Visit, spec: type) -> str:
+def _flat_list_cel(visit: _Visit, spec: type) -> str:
     """Return CEL for one list with all strings that `visit` lists in an object's spec."""
-    nested = _collect(visit, inspect.type_info(spec), "dyn(object).spec", "spec")
+    nested = _collect_cel(visit, inspect.type_info(spec), "dyn(object).spec", "spec")
     return f"dyn({nested}).flatten(32)"
 
 
-def _collect(visit: _Visit, given: inspect.Type, value: str, path: str, depth: int = 0) -> str:
+def _collect_cel(visit: _Visit, given: inspect.Type, value: str, path: str, depth: int = 0) -> str:
     """Return CEL for nested lists of what `visit` finds in `value` and below; "" if nothing.
 
     In a path, `[]` stands for the items of a list, `.*` for the values of a map, `{}` for its keys.
     """
-    of, item = _bare(given)[0], f"v{depth}"
+    of, item = _unwrap_type(given)[0], f"v{depth}"
     lists, each_item = [visit(of, value, path)], []
     if isinstance(of, inspect.ListType):
-        each_item = [_collect(visit, of.item_type, item, f"{path}[]", depth + 1)]
+        each_item = [_collect_cel(visit, of.item_type, item, f"{path}[]", depth + 1)]
     elif isinstance(of, inspect.DictType):
         each_item = [
             visit(of.key_type, item, path + rules.KEYS),
-            _collect(visit, of.value_type, f"{value}[{item}]", f"{path}.*", depth + 1),
+            _collect_cel(visit, of.value_type, f"{value}[{item}]", f"{path}.*", depth + 1),
         ]
     elif isinstance(of, inspect.StructType):
         for each in of.fields:
             field, below = f"{value}.{each.encode_name}", f"{path}.{each.encode_name}"
-            if inner := _collect(visit, each.type, field, below, depth):
+            if inner := _collect_cel(visit, each.type, field, below, depth):
                 lists.append(f"(has({field}) ? {inner} : [])")
-    if inner := _nested(each_item):
+    if inner := _nested_lists_cel(each_item):
         lists.append(f"{value}.map({item}, {inner})")
-    return _nested(lists)
+    return _nested_lists_cel(lists)
 
 
-def _nested(lists: list[str]) -> str:
+def _nested_lists_cel(lists: list[str]) -> str:
     """Return CEL for a list of the non-empty CEL `lists`, or for the only one.
 
     Joining them with `+` instead compiles several times slower.

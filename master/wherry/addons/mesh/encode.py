@@ -15,10 +15,10 @@ from google.protobuf import descriptor_pb2, descriptor_pool, json_format, messag
 
 from wherry.api import Json
 from wherry.wire.xds.discovery_pb2 import Packed, Resource
-from wherry.xds.resource import Key
+from wherry.xds.resource import ResourceKey
 
 
-def version(content: Json) -> str:
+def resource_version_hash(content: Json) -> str:
     """Return an xDS resource's version: a hash of its JSON, the same on every master.
 
     The protobuf bytes may differ between masters, and so are not hashed.
@@ -27,26 +27,26 @@ def version(content: Json) -> str:
     return hashlib.sha256(text).hexdigest()[:20]
 
 
-def encode(key: Key, content: Json) -> Resource:
+def encode_resource(key: ResourceKey, content: Json) -> Resource:
     """Encode the JSON `content` as a named, versioned xDS `Resource` for the nodes.
 
     Raises:
         json_format.ParseError: it does not fit Envoy's API.
     """
-    packed = Packed(type_url=key.type, value=_serialized(key.type, orjson.dumps(content)))
-    return Resource(name=str(key), version=version(content), resource=packed)
+    packed = Packed(type_url=key.type, value=_json_to_protobuf(key.type, orjson.dumps(content)))
+    return Resource(name=str(key), version=resource_version_hash(content), resource=packed)
 
 
 @functools.lru_cache(maxsize=256)  # many pods have the same listeners and policies
-def _serialized(kind: str, text: bytes) -> bytes:
-    pool = _pool()
+def _json_to_protobuf(kind: str, text: bytes) -> bytes:
+    pool = _descriptor_pool()
     message = message_factory.GetMessageClass(pool.FindMessageTypeByName(kind.split("/")[1]))()
     json_format.ParseDict(orjson.loads(text), message, descriptor_pool=pool)
     return message.SerializeToString()
 
 
 @functools.cache
-def _pool() -> descriptor_pool.DescriptorPool:
+def _descriptor_pool() -> descriptor_pool.DescriptorPool:
     pool = descriptor_pool.DescriptorPool()
     raw = (files(__package__) / "envoy.binpb").read_bytes()
     for each in descriptor_pb2.FileDescriptorSet.FromString(raw).file:

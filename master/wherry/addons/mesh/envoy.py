@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Any, Final
 
-from wherry.addons.mesh.settings import Options
+from wherry.addons.mesh.settings import MeshOptions
 from wherry.api import Json, mesh
 from wherry.api.objects.service import ServicePort
 from wherry.xds.resource import ADS, ENVOY, connection_manager, extension, protocol_options
@@ -28,19 +28,19 @@ def is_http(port: ServicePort) -> bool:
 
     The protocol is never sniffed, because a server may speak first.
     """
-    return _protocol(port) in _HTTP
+    return _port_protocol(port) in _HTTP
 
 
 def is_opaque(port: ServicePort) -> bool:
     """Tell whether a Service port is known not to be HTTP, so that no route may apply to it."""
-    return not is_http(port) and (_protocol(port) in _OPAQUE or port.port in _OPAQUE_PORTS)
+    return not is_http(port) and (_port_protocol(port) in _OPAQUE or port.port in _OPAQUE_PORTS)
 
 
-def _protocol(port: ServicePort) -> str:
+def _port_protocol(port: ServicePort) -> str:
     return (port.app_protocol or port.name).partition("-")[0].lower()
 
 
-def secrets() -> list[Json]:
+def sds_secrets() -> list[Json]:
     """Return the Envoy SDS secrets for a sidecar's certificate and trusted roots.
 
     They name files, which Envoy reloads whenever their directory changes.
@@ -60,7 +60,9 @@ def secrets() -> list[Json]:
 
 def client_tls(servers: Iterable[str]) -> Json:
     """Return Envoy's upstream mutual TLS socket, which accepts only the SPIFFE ids `servers`."""
-    context = _tls([{"exact": each} for each in sorted(servers)], alpn_protocols=[mesh.ALPN])
+    context = _common_tls_context(
+        [{"exact": each} for each in sorted(servers)], alpn_protocols=[mesh.ALPN]
+    )
     return extension("tls", "transport_sockets.tls.v3.UpstreamTlsContext", **context)
 
 
@@ -75,14 +77,14 @@ def server_tls(callers: list[Json] | None) -> Json:
     return extension(
         "tls",
         "transport_sockets.tls.v3.DownstreamTlsContext",
-        **_tls(callers or [{"prefix": f"spiffe://{mesh.TRUST_DOMAIN}/"}]),
+        **_common_tls_context(callers or [{"prefix": f"spiffe://{mesh.TRUST_DOMAIN}/"}]),
         require_client_certificate=True,
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,
     )
 
 
-def _tls(peers: list[Json], **fields: Any) -> Json:
+def _common_tls_context(peers: list[Json], **fields: Any) -> Json:
     names = [{"san_type": "URI", "matcher": each} for each in peers]
     versions = ("tls_minimum_protocol_version", "tls_maximum_protocol_version")
     context = {
@@ -97,7 +99,7 @@ def _tls(peers: list[Json], **fields: Any) -> Json:
     return {"common_tls_context": context}
 
 
-def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
+def build_cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
     """Return an Envoy cluster whose HTTP connections last at most an hour.
 
     The limit retires connections that were made with old certificates.
@@ -116,18 +118,20 @@ def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
     }
 
 
-def original_destination(name: str, **fields: Any) -> Json:
+def original_dst_cluster(name: str, **fields: Any) -> Json:
     """Return an Envoy ORIGINAL_DST cluster, which connects to the address the client dialled."""
-    return cluster(name, type="ORIGINAL_DST", lb_policy="CLUSTER_PROVIDED", **fields)
+    return build_cluster(name, type="ORIGINAL_DST", lb_policy="CLUSTER_PROVIDED", **fields)
 
 
-def tcp(direction: str, to: str, **fields: Any) -> Json:
+def tcp_proxy_filter(direction: str, to: str, **fields: Any) -> Json:
     """Return Envoy's TCP proxy filter to the cluster `to`, without an idle timeout."""
     kind = "filters.network.tcp_proxy.v3.TcpProxy"
     return extension("tcp", kind, stat_prefix=direction, cluster=to, idle_timeout="0s", **fields)
 
 
-def http(direction: str, routes: str, options: Options, *filters: Json, **fields: Any) -> Json:
+def http_connection_manager(
+    direction: str, routes: str, options: MeshOptions, *filters: Json, **fields: Any
+) -> Json:
     """Return Envoy's HTTP connection manager, which uses the route table named `routes`.
 
     The HTTP `filters` run only on routes that configure them.
@@ -136,7 +140,7 @@ def http(direction: str, routes: str, options: Options, *filters: Json, **fields
     """
     if options.tracer:
         sampling = {"value": options.sampling_percent}
-        fields["tracing"] = {"provider": _tracer(options), "random_sampling": sampling}
+        fields["tracing"] = {"provider": _tracing_config(options), "random_sampling": sampling}
     if options.access_log:
         fields["access_log"] = [extension("stdout", "access_loggers.stream.v3.StdoutAccessLog")]
     return connection_manager(
@@ -152,7 +156,7 @@ def http(direction: str, routes: str, options: Options, *filters: Json, **fields
     )
 
 
-def _tracer(options: Options) -> Json:
+def _tracing_config(options: MeshOptions) -> Json:
     if options.tracer == "zipkin":
         config: Json = {
             "@type": ENVOY + "config.trace.v3.ZipkinConfig",

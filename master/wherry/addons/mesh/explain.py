@@ -13,12 +13,12 @@ from typing import Any, Final
 import orjson
 
 from wherry.addons.mesh import inbound, outbound
-from wherry.addons.mesh.matching import Request, normalized, policy_matches, route_matches
-from wherry.addons.mesh.objects import DECODERS, Objects
-from wherry.addons.mesh.policy import Authentication, Authorization
+from wherry.addons.mesh.matching import MeshRequest, normalize_path, policy_matches, route_matches
+from wherry.addons.mesh.objects import DECODERS, ObjectIndex
+from wherry.addons.mesh.policy import PodAuthentication, PodAuthorization
 from wherry.addons.mesh.routes import table
-from wherry.addons.mesh.routes.parts import Target
-from wherry.addons.mesh.views import AUTHORIZATION_POLICY, VIRTUAL_SERVICE, Workload
+from wherry.addons.mesh.routes.parts import RouteTarget
+from wherry.addons.mesh.views import AUTHORIZATION_POLICY, VIRTUAL_SERVICE, MeshPod
 from wherry.api import Json, kinds
 from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.kinds import Kind
@@ -37,7 +37,7 @@ _EXCLUDE: Final = "traffic.sidecar.istio.io/excludeOutbound"
 _step = partial(Step, "mesh")
 
 
-class _OnDemand(Objects):
+class _LazyObjectIndex(ObjectIndex):
     """A store of the mesh's objects that lists each kind and namespace at its first use.
 
     The user may lack the right to list all of them.
@@ -54,52 +54,52 @@ class _OnDemand(Objects):
         if (kind, namespace) not in self._listed:
             self._listed.add((kind, namespace))
             for each in self._list(kind, namespace):
-                self.put(kind, None, _view(kind, each))
+                self.put(kind, None, _decode_view(kind, each))
         return super().find(*topic)
 
 
-def _principal(identity: str) -> str:
+def _principal_name(identity: str) -> str:
     """Return a SPIFFE id without its scheme, as AuthorizationPolicies name principals."""
     return identity.removeprefix("spiffe://")
 
 
-def _view(kind: Kind, obj: Json) -> Any:
+def _decode_view(kind: Kind, obj: Json) -> Any:
     return DECODERS[kind](orjson.dumps(obj))
 
 
 @dataclass(frozen=True, slots=True)
-class _Choice:
+class _RouteChoice:
     steps: list[Step]
-    hosts: Sequence[tuple[outbound.Host, float]] = ()
+    hosts: Sequence[tuple[outbound.UpstreamHost, float]] = ()
     """The endpoints that the request may reach, each with its share of the requests."""
 
 
-class Explainer:
+class SidecarExplainer:
     """Explains what the sidecars of client and server do with one connection."""
 
     def __init__(self, connection: Connection, read: Read) -> None:
         self._connection = connection
-        self._client: Workload = _view(kinds.POD, connection.client)
+        self._client: MeshPod = _decode_view(kinds.POD, connection.client)
         self._service: Service | None = (
-            _view(kinds.SERVICE, connection.service) if connection.service else None
+            _decode_view(kinds.SERVICE, connection.service) if connection.service else None
         )
         meta = (self._service or self._client).metadata
-        self._objects = _OnDemand(read, meta.namespace)
+        self._objects = _LazyObjectIndex(read, meta.namespace)
         headers = dict(connection.headers)
         own = {":method": connection.method, ":authority": headers.get("host", meta.name)}
-        self._request = Request(path=normalized(connection.path), headers=headers | own)
+        self._request = MeshRequest(path=normalize_path(connection.path), headers=headers | own)
         self._asked = f"{connection.method} {connection.path}"
 
-    def leave(self) -> Route | None:
+    def explain_outbound(self) -> Route | None:
         """Return the route that the client's sidecar takes; None for plain passthrough."""
-        if (choice := self._choose()) is None:
+        if (choice := self._choose_route()) is None:
             return None
         shares: dict[tuple[str, int], float] = {}
         for host, share in choice.hosts:
             shares[host.address, host.port] = shares.get((host.address, host.port), 0) + share
         return Route(tuple(choice.steps), tuple(Destination(*at, n) for at, n in shares.items()))
 
-    def _bypasses(self, address: str) -> bool:
+    def _bypasses_sidecar(self, address: str) -> bool:
         annotations = self._connection.client["metadata"].get("annotations", {})
         ports, ranges = (
             annotations.get(_EXCLUDE + e, "").split(",") for e in ("Ports", "IPRanges")
@@ -110,9 +110,13 @@ class Explainer:
             return any(ip_address(address) in ip_network(e.strip(), strict=False) for e in ranges)
         return False
 
-    def _choose(self) -> _Choice | None:
+    def _choose_route(self) -> _RouteChoice | None:
         service, number = self._service, self._connection.port
-        if not service or table.why_no_listener(service) or self._bypasses(service.spec.cluster_ip):
+        if (
+            not service
+            or table.why_no_listener(service)
+            or self._bypasses_sidecar(service.spec.cluster_ip)
+        ):
             return None
         port = next(
             (p for p in service.spec.ports if (p.port, p.protocol) == (number, "TCP")), None
@@ -120,19 +124,19 @@ class Explainer:
         if port is None:
             return None
         key, about = service.metadata.key, Ref.of(kinds.SERVICE, service.metadata)
-        routes = table.routes(self._objects, service, port)
+        routes = table.routes_for_port(self._objects, service, port)
         if routes is None:
-            return self._spread(about, "", {"cluster": str(Target(key, number))})
+            return self._weighted_endpoints(about, "", {"cluster": str(RouteTarget(key, number))})
         for route in routes:
             if route_matches(route["match"], self._request):
-                return self._follow(route, about)
+                return self._explain_route(route, about)
         owners = [
             Ref.of(kind, each.metadata)
             for kind in (VIRTUAL_SERVICE, HTTP_ROUTE)
             for each in self._objects.oldest_first(kind.kind, key)
         ]
         text = f"the sidecar answers 404: no rule of {owners[0]} matches {self._asked}"
-        return _Choice(
+        return _RouteChoice(
             [
                 _step(
                     BROKEN, "NoRouteMatches", text, "add a last rule without a match", tuple(owners)
@@ -140,7 +144,7 @@ class Explainer:
             ]
         )
 
-    def _follow(self, route: Json, about: Ref) -> _Choice:
+    def _explain_route(self, route: Json, about: Ref) -> _RouteChoice:
         rule = ""
         if route["name"] != "default":
             kind, namespace, name, index = route["name"].split("/")
@@ -148,19 +152,21 @@ class Explainer:
             rule = f"rule {index} of {about}"
         if "direct_response" in route:
             text = f"the sidecar answers 500: {rule} is invalid, or has no backend"
-            return _Choice(
+            return _RouteChoice(
                 [_step(BROKEN, "InvalidRoute", text, f"kubectl describe {about}", (about,))]
             )
         if "redirect" in route:
             text = f"the sidecar answers with a redirect, by {rule}"
-            return _Choice([_step(BROKEN, "Redirected", text, "ask about the new URL", (about,))])
-        faults = self._faults(route, rule, about)
+            return _RouteChoice(
+                [_step(BROKEN, "Redirected", text, "ask about the new URL", (about,))]
+            )
+        faults = self._fault_injection_steps(route, rule, about)
         if faults and faults[-1].state == BROKEN:
-            return _Choice(faults)
-        choice = self._spread(about, rule, route["route"])
+            return _RouteChoice(faults)
+        choice = self._weighted_endpoints(about, rule, route["route"])
         return replace(choice, steps=faults + choice.steps)
 
-    def _faults(self, route: Json, rule: str, about: Ref) -> list[Step]:
+    def _fault_injection_steps(self, route: Json, rule: str, about: Ref) -> list[Step]:
         found, fault = [], route.get("typed_per_filter_config", {}).get("fault", {})
         for kind, does in (
             ("delay", "delays {} by {fixed_delay}"),
@@ -176,13 +182,17 @@ class Explainer:
                 )
         return found
 
-    def _spread(self, about: Ref, rule: str, action: Json) -> _Choice:
+    def _weighted_endpoints(self, about: Ref, rule: str, action: Json) -> _RouteChoice:
         clusters = action.get("weighted_clusters", {}).get("clusters")
         weights = [(e["name"], e["weight"]) for e in clusters or ()] or [(action["cluster"], 1)]
         total, hosts, words, lost = sum(weight for _, weight in weights), [], [], []
         for name, weight in weights:
-            target = Target.parse(name)
-            ready = outbound.in_use(outbound.hosts(self._objects, target)) if target else []
+            target = RouteTarget.parse(name)
+            ready = (
+                outbound.usable_hosts(outbound.list_upstream_hosts(self._objects, target))
+                if target
+                else []
+            )
             hosts += [(each, weight / total / len(ready)) for each in ready]
             where = target.label if target else "a destination that does not exist"
             words.append(
@@ -192,43 +202,43 @@ class Explainer:
         text = f"{rule or 'the sidecar'} sends {', '.join(words)}"
         if lost:
             helps = f"kubectl describe {about}; compare the labels of subsets and pods"
-            return _Choice(
+            return _RouteChoice(
                 [_step(BROKEN, "NoHealthyUpstream", f"{text}; {lost[0]}", helps, (about,))]
             )
-        return _Choice([_step(FINE, "Routed", text, objects=(about,))], hosts)
+        return _RouteChoice([_step(FINE, "Routed", text, objects=(about,))], hosts)
 
-    def arrive(self) -> list[Step]:
+    def explain_inbound(self) -> list[Step]:
         """Return the server sidecar's verdicts: PeerAuthentication, then AuthorizationPolicy."""
-        server: Workload = _view(kinds.POD, self._connection.server or {})
+        server: MeshPod = _decode_view(kinds.POD, self._connection.server or {})
         port, client = self._connection.server_port, self._client
-        choice = self._choose()
+        choice = self._choose_route()
         if not server.guarded or (choice is None and server.metadata.key == client.metadata.key):
             return []
-        declared = inbound.ports(self._objects, server)
+        declared = inbound.inbound_ports(self._objects, server)
         if choice is not None:
             mutual = any(h.identity and h.address in server.addresses for h, _ in choice.hosts)
         else:
             direct = not self._service or self._service.spec.cluster_ip == "None"
-            listed = direct and port in declared and not self._bypasses(server.addresses[0])
-            mutual = listed and outbound.wants_tls(self._objects, server, port)
-        first = self._authenticate(server, port, mutual=mutual)
+            listed = direct and port in declared and not self._bypasses_sidecar(server.addresses[0])
+            mutual = listed and outbound.accepts_mutual_tls(self._objects, server, port)
+        first = self._explain_authentication(server, port, mutual=mutual)
         if first.state == BROKEN:
             return [first]
         request = replace(
             self._request,
             port=port,
-            path=normalized(self._request.path, merge_slashes=True),
+            path=normalize_path(self._request.path, merge_slashes=True),
             destination=server.addresses[0],
             source=next(iter(client.addresses), ""),
-            identity=client.identity if mutual else "",
+            identity=client.spiffe_id if mutual else "",
         )
-        return [first, self._authorize(server, request, http=declared.get(port, False))]
+        return [first, self._explain_authorization(server, request, http=declared.get(port, False))]
 
-    def _authenticate(self, server: Workload, port: int, *, mutual: bool) -> Step:
-        mode, config = Authentication.of(self._objects, server).mode(port)
+    def _explain_authentication(self, server: MeshPod, port: int, *, mutual: bool) -> Step:
+        mode, config = PodAuthentication.for_pod(self._objects, server).mtls_mode(port)
         about = tuple(Ref.of(each.kind, each.metadata) for each in [config] if each)
         if mutual:
-            text = f"the sidecars use mutual TLS; the caller is {_principal(self._client.identity)}"
+            text = f"the sidecars use mutual TLS; the caller is {_principal_name(self._client.spiffe_id)}"
             return _step(FINE, "MutualTLS", text, objects=about)
         if mode != "STRICT":
             return _step(
@@ -242,10 +252,10 @@ class Explainer:
         )
         return _step(BROKEN, "PeerAuthenticationRefuses", text, helps, about)
 
-    def _authorize(self, server: Workload, request: Request, *, http: bool) -> Step:
-        policies = Authorization.of(self._objects, server, http=http)
+    def _explain_authorization(self, server: MeshPod, request: MeshRequest, *, http: bool) -> Step:
+        policies = PodAuthorization.for_pod(self._objects, server, http=http)
         asked = self._asked if http else f"connections to TCP port {request.port}"
-        asked += f" from {_principal(request.identity) or 'a caller without an identity'}"
+        asked += f" from {_principal_name(request.identity) or 'a caller without an identity'}"
         for action, rules in policies.rules.items():
             for name in (name for name, each in rules.items() if policy_matches(each, request)):
                 namespace, policy, index = name.split("/")
@@ -268,7 +278,7 @@ class Explainer:
             "give the caller a sidecar, and with it an identity; or add a rule with its ipBlocks"
         )
         if request.identity:
-            source = f"{{source: {{principals: [{_principal(request.identity)}]}}}}"
+            source = f"{{source: {{principals: [{_principal_name(request.identity)}]}}}}"
             helps = f"add a rule for this caller (to: limits its requests), with from: [{source}]"
         helps += "" if http else "; rules about HTTP match only if the Service names the port http"
         return _step(BROKEN, "AuthorizationPolicyDenies", text, helps, allowing)

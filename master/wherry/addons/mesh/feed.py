@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 import grpc
 import grpc.aio
 
-from wherry.addons.mesh.encode import encode, version
+from wherry.addons.mesh.encode import encode_resource, resource_version_hash
 from wherry.addons.mesh.objects import Topic
-from wherry.addons.mesh.translate import Output
+from wherry.addons.mesh.translate import TranslationOutput
 from wherry.pki.certificates import identity
 from wherry.pki.node import NODE_PREFIX, NODES
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _FeedEntry:
     resource: Resource
     unit: Topic
     node: str
@@ -37,19 +37,19 @@ class Subscriber:
     wake: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Feed:
+class XdsFeed:
     """Holds the encoded Envoy resources, and streams their changes to the nodes.
 
-    `put` stages changes and `publish` releases them together, since a route needs its cluster.
+    `stage_resources` stages changes and `publish` releases them together, since a route needs its cluster.
     """
 
     def __init__(self) -> None:
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _FeedEntry] = {}
         self._names: dict[Topic, set[str]] = {}
-        self._prepared: dict[str, _Entry | None] = {}
+        self._prepared: dict[str, _FeedEntry | None] = {}
         self._subscribers: set[Subscriber] = set()
 
-    def put(self, unit: Topic, output: Output) -> None:
+    def stage_resources(self, unit: Topic, output: TranslationOutput) -> None:
         """Stage `output` as the Envoy resources of `unit`, such as one Service or pod.
 
         Only resources that have changed are encoded again.
@@ -57,23 +57,25 @@ class Feed:
         names = set()
         for key, content in output.resources.items():
             names.add(name := str(key))
-            old = self._newest(name)
-            same = old and old.resource.version == version(content)
-            new = _Entry(old.resource if old and same else encode(key, content), unit, output.node)
+            old = self._newest_entry(name)
+            same = old and old.resource.version == resource_version_hash(content)
+            new = _FeedEntry(
+                old.resource if old and same else encode_resource(key, content), unit, output.node
+            )
             if not (old and same and (old.unit, old.node) == (unit, output.node)):
                 self._prepared[name] = new
         for name in self._names.pop(unit, set()) - names:
             # A cluster IP, and with it the name of a listener, may have passed to another Service.
-            if (old := self._newest(name)) and old.unit == unit:
+            if (old := self._newest_entry(name)) and old.unit == unit:
                 self._prepared[name] = None
         if names:
             self._names[unit] = names
 
-    def _newest(self, name: str) -> _Entry | None:
+    def _newest_entry(self, name: str) -> _FeedEntry | None:
         return self._prepared.get(name, self._entries.get(name))
 
     def publish(self) -> None:
-        """Release the Envoy resources that `put` has staged, and wake the nodes' streams."""
+        """Release the Envoy resources that `stage_resources` has staged, and wake the nodes' streams."""
         prepared, self._prepared = self._prepared, {}
         for name, entry in prepared.items():
             if entry is None:
@@ -90,7 +92,7 @@ class Feed:
         self._subscribers.add(subscriber)
         return subscriber
 
-    def difference(self, to: Subscriber) -> DeltaDiscoveryResponse:
+    def next_delta_response(self, to: Subscriber) -> DeltaDiscoveryResponse:
         """Return the delta xDS response that updates the node `to`, and record it as sent."""
         response = DeltaDiscoveryResponse()
         names, to.changed = to.changed, set()
@@ -108,7 +110,7 @@ class Feed:
         self, requests: AsyncIterator[DeltaDiscoveryRequest], context: stream.Context
     ) -> None:
         """Serve one node's delta xDS stream; its client certificate names the node."""
-        node = _node_of(context.auth_context().get("x509_pem_cert", ()))
+        node = _node_from_certificate(context.auth_context().get("x509_pem_cert", ()))
         if not node:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only nodes may subscribe")
         if (first := await anext(requests, None)) is None:
@@ -116,17 +118,17 @@ class Feed:
         subscriber = self.subscribe(node, first.initial_resource_versions)
         try:
             with suppress(grpc.aio.BaseError):  # the node has gone
-                await context.write(self.difference(subscriber))
+                await context.write(self.next_delta_response(subscriber))
                 while True:
                     await subscriber.wake.wait()
                     subscriber.wake.clear()
-                    if (response := self.difference(subscriber)).ByteSize():
+                    if (response := self.next_delta_response(subscriber)).ByteSize():
                         await context.write(response)
         finally:
             self._subscribers.remove(subscriber)
 
 
-def _node_of(certificates: Iterable[bytes]) -> str:
+def _node_from_certificate(certificates: Iterable[bytes]) -> str:
     for pem in certificates:
         user, groups = identity(pem)
         if NODES in groups and user.startswith(NODE_PREFIX):

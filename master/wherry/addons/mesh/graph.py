@@ -12,7 +12,7 @@ from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from wherry.addons.mesh.routes.parts import Target
+from wherry.addons.mesh.routes.parts import RouteTarget
 from wherry.api import mesh
 from wherry.api.objects import ObjectMeta
 
@@ -25,7 +25,7 @@ latency bound in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class MetricsScrape:
     """The counters of one pod's sidecar at a time, in seconds of any clock."""
 
     caller: str
@@ -34,7 +34,7 @@ class Reading:
 
 
 @dataclass(frozen=True, slots=True)
-class Edge:
+class TrafficEdge:
     """The calls from one application to one Service; both are named `NAME.NAMESPACE`.
 
     Attributes:
@@ -64,7 +64,7 @@ def metrics_path(pod: ObjectMeta) -> str:
     return proxy + mesh.METRICS_PATH
 
 
-def read(pod: ObjectMeta, text: str, at_s: float) -> Reading:
+def parse_scrape(pod: ObjectMeta, text: str, at_s: float) -> MetricsScrape:
     """Parse the Prometheus metrics `text` of a pod's sidecar, scraped at the time `at_s`.
 
     Raises:
@@ -79,10 +79,12 @@ def read(pod: ObjectMeta, text: str, at_s: float) -> Reading:
             what = "bucket" if bound else "class" if status else "connections"
             cluster = labels.get("envoy_cluster_name", "")
             counts[cluster, what, float(bound or status or 0)] = sample.value
-    return Reading(mesh.service_name(pod), at_s, counts)
+    return MetricsScrape(mesh.service_name(pod), at_s, counts)
 
 
-def edges(readings: Iterable[tuple[Reading, Reading]]) -> list[Edge]:
+def compute_traffic_edges(
+    readings: Iterable[tuple[MetricsScrape, MetricsScrape]],
+) -> list[TrafficEdge]:
     """Return the traffic between applications from (earlier, later) metrics of each sidecar."""
     rates: dict[tuple[str, str, str], defaultdict[tuple[str, float], float]] = {}
     for before, after in readings:
@@ -90,17 +92,17 @@ def edges(readings: Iterable[tuple[Reading, Reading]]) -> list[Edge]:
             continue
         restarted = any(after.counts.get(key, 0) < old for key, old in before.counts.items())
         for key, count in after.counts.items():
-            if callee := _callee(key[0]):
+            if callee := _callee_of_cluster(key[0]):
                 new = count - (0 if restarted else before.counts.get(key, 0))
                 sums = rates.setdefault((after.caller, *callee), defaultdict(float))
                 sums[key[1:]] += new / (after.at_s - before.at_s)
-    return [_edge(names, sums) for names, sums in sorted(rates.items())]
+    return [_build_edge(names, sums) for names, sums in sorted(rates.items())]
 
 
-def _callee(cluster: str) -> tuple[str, str] | None:
+def _callee_of_cluster(cluster: str) -> tuple[str, str] | None:
     if cluster == "passthrough":
         return OUTSIDE, ""
-    target = Target.parse(cluster)
+    target = RouteTarget.parse(cluster)
     if target is None and not cluster.startswith("direct|"):
         return None
     namespace, _, name = (target.service if target else cluster.removeprefix("direct|")).partition(
@@ -109,10 +111,12 @@ def _callee(cluster: str) -> tuple[str, str] | None:
     return f"{name}.{namespace}", target.subset if target else ""
 
 
-def _edge(names: tuple[str, str, str], sums: Mapping[tuple[str, float], float]) -> Edge:
+def _build_edge(
+    names: tuple[str, str, str], sums: Mapping[tuple[str, float], float]
+) -> TrafficEdge:
     requests = sum(rate for (what, _), rate in sums.items() if what == "class")
     buckets = sorted((bound, rate) for (what, bound), rate in sums.items() if what == "bucket")
-    return Edge(
+    return TrafficEdge(
         *names,
         requests_per_s=requests,
         connections_per_s=sums.get(("connections", 0), 0),

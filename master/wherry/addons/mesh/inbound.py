@@ -12,12 +12,20 @@ from collections.abc import Iterator
 from typing import Final
 
 from wherry.addons.mesh import envoy
-from wherry.addons.mesh.objects import Objects
-from wherry.addons.mesh.policy import Authentication, Authorization
-from wherry.addons.mesh.settings import Options, options
-from wherry.addons.mesh.views import Workload
+from wherry.addons.mesh.objects import ObjectIndex
+from wherry.addons.mesh.policy import PodAuthentication, PodAuthorization
+from wherry.addons.mesh.settings import MeshOptions, parse_mesh_options
+from wherry.addons.mesh.views import MeshPod
 from wherry.api import Json, mesh
-from wherry.xds.resource import CLUSTER, INBOUND, LISTENER, ROUTES, address, extension, typed
+from wherry.xds.resource import (
+    CLUSTER,
+    INBOUND,
+    LISTENER,
+    ROUTES,
+    extension,
+    socket_address,
+    typed_config,
+)
 
 PASSTHROUGH: Final = "passthrough"
 _SILENCE: Final = "2s"
@@ -31,13 +39,13 @@ _ORIGINAL: Final = extension("original", "filters.listener.original_dst.v3.Origi
 _INSPECTOR: Final = extension("inspector", "filters.listener.tls_inspector.v3.TlsInspector")
 
 
-def ports(objects: Objects, pod: Workload) -> dict[int, bool]:
+def inbound_ports(objects: ObjectIndex, pod: MeshPod) -> dict[int, bool]:
     """Return the TCP ports that the pod or its Services declare, and whether each is HTTP."""
     found = dict.fromkeys((number for number, _ in pod.ports), False)
     named = {name: number for number, name in pod.ports}
     for label in pod.metadata.labels.items():
         for service in objects.find("selector", pod.metadata.namespace, *label):
-            for port in service.spec.ports if pod.has(service.spec.selector) else ():
+            for port in service.spec.ports if pod.has_labels(service.spec.selector) else ():
                 target = port.target_port or port.port
                 number = named.get(target) if isinstance(target, str) else target
                 if number and port.protocol == "TCP":
@@ -45,36 +53,44 @@ def ports(objects: Objects, pod: Workload) -> dict[int, bool]:
     return found
 
 
-def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
+def build_pod_resources(objects: ObjectIndex, pod: MeshPod) -> Iterator[tuple[str, Json]]:
     """Yield (xDS type, content) of a pod's own Envoy listeners, inbound cluster and routes."""
-    settings = options(objects)
-    declared = ports(objects, pod)
-    authentication = Authentication.of(objects, pod)
-    for_tcp, for_http = (Authorization.of(objects, pod, http=each) for each in (False, True))
+    settings = parse_mesh_options(objects)
+    declared = inbound_ports(objects, pod)
+    authentication = PodAuthentication.for_pod(objects, pod)
+    for_tcp, for_http = (
+        PodAuthorization.for_pod(objects, pod, http=each) for each in (False, True)
+    )
     # Without filters, connections are closed: they would come back to this listener for ever.
     chains: list[Json] = [{"filter_chain_match": {"destination_port": mesh.INBOUND_PORT}}]
-    for port in sorted({0, *declared, *authentication.ports} - {mesh.INBOUND_PORT}):
-        strict = authentication.mode(port)[0] == "STRICT"
+    for port in sorted({0, *declared, *authentication.ports_with_own_mode} - {mesh.INBOUND_PORT}):
+        strict = authentication.mtls_mode(port)[0] == "STRICT"
         if declared.get(port):
-            http = _http_filter(settings, exact_paths=for_http.on_port(port).reads_paths)
-            chains += _chains(port, [http], None, strict=strict)
+            http = _http_filter(settings, exact_paths=for_http.restricted_to_port(port).reads_paths)
+            chains += _filter_chains(port, [http], None, strict=strict)
         else:
             # A connection in the shared chains may be older than the Service that declares its
             # port, so these keep the rules for such a port. A containerPort is declared from the start.
-            own = for_tcp.on_port(port) if port else for_tcp.beside({n for n, _ in pod.ports})
-            chains += _chains(port, _tcp_filters(own), own.callers(pod, port), strict=strict)
+            own = (
+                for_tcp.restricted_to_port(port)
+                if port
+                else for_tcp.for_other_ports({n for n, _ in pod.ports})
+            )
+            chains += _filter_chains(
+                port, _tcp_filters(own), own.allowed_callers(pod, port), strict=strict
+            )
     has_ipv6 = any(":" in each for each in pod.addresses)
-    yield from _listeners(INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
+    yield from _build_listeners(INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
     if has_ipv6:
-        yield from _listeners("inbound6", "::", "outbound6", "::1", chains)
+        yield from _build_listeners("inbound6", "::", "outbound6", "::1", chains)
     bind: Json = {"source_address": {"address": _OWN_SOURCE[4], "port_value": 0}}
     if has_ipv6:
         bind["extra_source_addresses"] = [{"address": {"address": _OWN_SOURCE[6], "port_value": 0}}]
-    yield CLUSTER, envoy.original_destination(INBOUND, upstream_bind_config=bind)
-    yield ROUTES, _routes(for_http)
+    yield CLUSTER, envoy.original_dst_cluster(INBOUND, upstream_bind_config=bind)
+    yield ROUTES, _inbound_routes(for_http)
 
 
-def _chains(
+def _filter_chains(
     port: int, filters: list[Json], callers: list[Json] | None, *, strict: bool
 ) -> list[Json]:
     """Return Envoy's inbound filter chains for `port`; port 0 stands for all other ports.
@@ -94,12 +110,12 @@ def _chains(
     return [secure | {"filter_chain_match": by_sidecar}, other | {"filter_chain_match": match}]
 
 
-def _listeners(
+def _build_listeners(
     inbound: str, anywhere: str, outbound: str, loopback: str, chains: list[Json]
 ) -> Iterator[tuple[str, Json]]:
     yield LISTENER, {
         "name": inbound,
-        "address": address(anywhere, mesh.INBOUND_PORT),
+        "address": socket_address(anywhere, mesh.INBOUND_PORT),
         "stat_prefix": INBOUND,
         "traffic_direction": "INBOUND",
         "socket_options": [_KEEPALIVE],
@@ -110,16 +126,16 @@ def _listeners(
     }  # fmt: skip
     yield LISTENER, {
         "name": outbound,
-        "address": address(loopback, mesh.OUTBOUND_PORT),
+        "address": socket_address(loopback, mesh.OUTBOUND_PORT),
         "stat_prefix": PASSTHROUGH,
         "traffic_direction": "OUTBOUND",
         "use_original_dst": True,  # hands a connection to the listener of its destination, if any
         "filter_chains": [{"filter_chain_match": {"destination_port": mesh.OUTBOUND_PORT}}],
-        "default_filter_chain": {"filters": [envoy.tcp(PASSTHROUGH, PASSTHROUGH)]},
+        "default_filter_chain": {"filters": [envoy.tcp_proxy_filter(PASSTHROUGH, PASSTHROUGH)]},
     }  # fmt: skip
 
 
-def _tcp_filters(policies: Authorization) -> list[Json]:
+def _tcp_filters(policies: PodAuthorization) -> list[Json]:
     checks = [
         extension(
             action.lower(),
@@ -129,10 +145,10 @@ def _tcp_filters(policies: Authorization) -> list[Json]:
         )
         for action, rules in policies.rules.items()
     ]
-    return [*checks, envoy.tcp(INBOUND, INBOUND)]
+    return [*checks, envoy.tcp_proxy_filter(INBOUND, INBOUND)]
 
 
-def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
+def _http_filter(settings: MeshOptions, *, exact_paths: bool) -> Json:
     """Return a sidecar's inbound HTTP connection manager, with its RBAC filters.
 
     `exact_paths` merges slashes and refuses escaped ones, so `//admin` cannot evade a policy for
@@ -148,7 +164,7 @@ def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
         "filter": {"or_filter": {"filters": [refused, {"and_filter": {"filters": cut}}]}},
         "headers_to_add": [{"header": {"key": envoy.RETRY_HEADER, "value": "1"}}],
     }
-    return envoy.http(
+    return envoy.http_connection_manager(
         INBOUND,
         INBOUND,
         settings,
@@ -161,9 +177,9 @@ def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
     )
 
 
-def _routes(policies: Authorization) -> Json:
+def _inbound_routes(policies: PodAuthorization) -> Json:
     checks = {
-        action.lower(): typed(
+        action.lower(): typed_config(
             "filters.http.rbac.v3.RBACPerRoute",
             rbac={"rules": {"action": action, "policies": rules}},
         )

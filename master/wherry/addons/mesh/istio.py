@@ -26,45 +26,45 @@ _REPEAT_S: Final = 1800.0
 """How often the definitions are checked and Events are repeated; they expire after an hour."""
 
 
-async def real_istio(api: Api) -> bool:
+async def is_real_istio_installed(api: Api) -> bool:
     """Tell by a live read whether real Istio's definitions are installed."""
     found = await fetch_all(api, CUSTOM_RESOURCE_DEFINITION, "")
-    return any(definitions.is_istios(each.metadata) for each in found)
+    return any(definitions.is_real_istio_crd(each.metadata) for each in found)
 
 
-def _concerning(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
+def _crd_change_keys(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
     if any(each and each.metadata.name.endswith((".istio.io", GROUP)) for each in (old, new)):
         yield KEY
 
 
-async def _is_stored(env: Environment, kind: Kind, body: Json) -> bool:
+async def _is_up_to_date(env: Environment, kind: Kind, body: Json) -> bool:
     """Tell whether the stored object already has all fields of `body`, so needs no write.
 
     Rewriting an admission policy costs a second.
     """
     try:
-        return _is_part(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
+        return _is_json_subset(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
     except NotFoundError:
         return False
 
 
-def _is_part(part: Any, whole: Any) -> bool:
+def _is_json_subset(part: Any, whole: Any) -> bool:
     """Tell whether the JSON `whole` equals `part`, except for extra fields such as defaults."""
     if isinstance(part, dict) and isinstance(whole, dict):
-        return all(_is_part(value, whole.get(key)) for key, value in part.items())
+        return all(_is_json_subset(value, whole.get(key)) for key, value in part.items())
     if isinstance(part, list) and isinstance(whole, list):
-        return len(part) == len(whole) and all(map(_is_part, part, whole))
+        return len(part) == len(whole) and all(map(_is_json_subset, part, whole))
     return bool(part == whole)
 
 
-class Definitions:
+class MeshCrdController:
     """The controller that installs the mesh's CRDs and their admission policies.
 
     The CRDs, and so the users' policies, remain when the add-on is removed.
     """
 
     name = "wherry-mesh"
-    sources = (Source(CUSTOM_RESOURCE_DEFINITION, _concerning, delay_s=0.5),)
+    sources = (Source(CUSTOM_RESOURCE_DEFINITION, _crd_change_keys, delay_s=0.5),)
     indices = ()
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -75,24 +75,24 @@ class Definitions:
         del key
         found = [each.metadata for each in await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")]
         actions: list[Action] = []
-        if theirs := next(filter(definitions.is_istios, found), None):
+        if theirs := next(filter(definitions.is_real_istio_crd, found), None):
             why = (
                 f"the add-on mesh is inactive, because {theirs.name} is Istio's CRD; uninstall "
                 "Istio and its CRDs, or start without --enable mesh"
             )
             log.warning("%s", why)
             actions.append(warning(CUSTOM_RESOURCE_DEFINITION, theirs, "MeshStandsBack", why))
-            for kind, body in definitions.guards():
+            for kind, body in definitions.build_admission_policies():
                 if guard := await env.fetch(kind, body["metadata"]["name"]):
                     actions.append(Delete(kind, "", guard.metadata.name, guard.metadata.uid))
             return Result(actions, again_s=_REPEAT_S)
         role = (await env.fetch_object(kinds.CLUSTER_ROLE, _OWNER, ""))["metadata"]
         owner = {"apiVersion": kinds.CLUSTER_ROLE.api_version, "kind": kinds.CLUSTER_ROLE.kind}
-        for kind, body in definitions.guards():
+        for kind, body in definitions.build_admission_policies():
             body["metadata"]["ownerReferences"] = [owner | {"name": _OWNER, "uid": role["uid"]}]
-            if not await _is_stored(env, kind, body):
+            if not await _is_up_to_date(env, kind, body):
                 actions.append(Apply(kind, "", body["metadata"]["name"], body))
-        bodies = list(definitions.definitions())
+        bodies = list(definitions.build_crds())
         if not any(e.name == HTTP_ROUTE.qualified and _UPSTREAMS in e.annotations for e in found):
             document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
             bodies += [

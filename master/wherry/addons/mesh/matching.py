@@ -16,7 +16,7 @@ from wherry.api import Json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class MeshRequest:
     """An HTTP request or TCP connection, as Envoy's routes and RBAC policies see it.
 
     `identity` is the caller's SPIFFE id, "" without mutual TLS. `headers` include `:method` and
@@ -31,10 +31,10 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
 
 
-def normalized(target: str, *, merge_slashes: bool = False) -> str:
+def normalize_path(target: str, *, merge_slashes: bool = False) -> str:
     """Return a path and its query as a sidecar passes them on (RFC 3986, section 6.2.2)."""
     path, mark, query = target.partition("?")
-    path = re.sub("%[0-9a-fA-F]{2}", _unreserved, path).replace("\\", "/")
+    path = re.sub("%[0-9a-fA-F]{2}", _decode_if_unreserved, path).replace("\\", "/")
     given, kept = path.split("/")[1:], list[str]()
     for segment in given:
         if segment == "..":
@@ -47,11 +47,11 @@ def normalized(target: str, *, merge_slashes: bool = False) -> str:
     return (re.sub("/+", "/", path) if merge_slashes else path) + mark + query
 
 
-def _unreserved(escape: re.Match[str]) -> str:
+def _decode_if_unreserved(escape: re.Match[str]) -> str:
     return plain if re.fullmatch("[-._~0-9A-Za-z]", plain := unquote(escape[0])) else escape[0]
 
 
-def route_matches(match: Json, request: Request) -> bool:
+def route_matches(match: Json, request: MeshRequest) -> bool:
     """Tell whether the `match` of an Envoy route applies to `request`."""
     path, _, query = request.path.partition("?")
     if (prefix := match.get("path_separated_prefix")) is not None:
@@ -61,38 +61,46 @@ def route_matches(match: Json, request: Request) -> bool:
             "exact": match.get("path"),
             "ignore_case": match.get("case_sensitive") is False,
         }
-        fits = _text(how, request.path if "prefix" in match else path)
+        fits = _string_matches(how, request.path if "prefix" in match else path)
     parameters = dict(reversed(parse_qsl(query, keep_blank_values=True)))
     return (
         fits
-        and all(_field(each, request.headers) for each in match.get("headers", ()))
-        and all(_field(each, parameters) for each in match.get("query_parameters", ()))
+        and all(_field_matches(each, request.headers) for each in match.get("headers", ()))
+        and all(_field_matches(each, parameters) for each in match.get("query_parameters", ()))
     )
 
 
-def policy_matches(policy: Json, request: Request) -> bool:
+def policy_matches(policy: Json, request: MeshRequest) -> bool:
     """Tell whether an Envoy RBAC `policy` matches `request`: a principal and a permission do."""
     sides = (policy["principals"], policy["permissions"])
-    return all(any(holds(each, request) for each in side) for side in sides)
+    return all(any(condition_matches(each, request) for each in side) for side in sides)
 
 
-def holds(condition: Json, request: Request) -> bool:
+def condition_matches(condition: Json, request: MeshRequest) -> bool:
     """Tell whether one Envoy RBAC principal or permission, `condition`, matches `request`."""
     ((kind, value),) = condition.items()
     operator, _, side = kind.partition("_")
     if operator in ("and", "or"):
-        return (all if operator == "and" else any)(holds(each, request) for each in value[side])
-    return not holds(value, request) if operator == "not" else _leaf(kind, value, request)
+        return (all if operator == "and" else any)(
+            condition_matches(each, request) for each in value[side]
+        )
+    return (
+        not condition_matches(value, request)
+        if operator == "not"
+        else _leaf_condition_matches(kind, value, request)
+    )
 
 
-def _leaf(kind: str, value: Any, request: Request) -> bool:
+def _leaf_condition_matches(kind: str, value: Any, request: MeshRequest) -> bool:
     match kind:
         case "authenticated":
-            return bool(request.identity) and _text(value["principal_name"], request.identity)
+            return bool(request.identity) and _string_matches(
+                value["principal_name"], request.identity
+            )
         case "header":
-            return _field(value, request.headers)
+            return _field_matches(value, request.headers)
         case "url_path":
-            return _text(value["path"], request.path.partition("?")[0])
+            return _string_matches(value["path"], request.path.partition("?")[0])
         case "destination_port":
             return bool(value == request.port)
         case "direct_remote_ip" | "destination_ip":
@@ -103,17 +111,17 @@ def _leaf(kind: str, value: Any, request: Request) -> bool:
             return kind == "any"
 
 
-def _field(matcher: Json, fields: Mapping[str, str]) -> bool:
+def _field_matches(matcher: Json, fields: Mapping[str, str]) -> bool:
     value = fields.get(
         matcher["name"], "" if matcher.get("treat_missing_header_as_empty") else None
     )
     inverted = bool(matcher.get("invert_match"))
     if "string_match" not in matcher:
         return (value is not None) != inverted
-    return value is not None and _text(matcher["string_match"], value) != inverted
+    return value is not None and _string_matches(matcher["string_match"], value) != inverted
 
 
-def _text(matcher: Json, text: str) -> bool:
+def _string_matches(matcher: Json, text: str) -> bool:
     if "safe_regex" in matcher:
         return re2.fullmatch(matcher["safe_regex"]["regex"], text) is not None
     fold = str.lower if matcher.get("ignore_case") else str

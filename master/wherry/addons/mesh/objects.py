@@ -1,7 +1,7 @@
 """An index of the cluster's objects for the mesh, which records the lookups made. Pure.
 
 A topic is a question such as `("slices", "shop/cart")`: the EndpointSlices of that Service. A
-translation reads only through `Objects.find`, so Pilot knows which translations a change concerns
+translation reads only through `ObjectIndex.find`, so Pilot knows which translations a change concerns
 without a list of dependencies that could be wrong.
 """
 
@@ -14,9 +14,9 @@ from wherry.addons.mesh.views import (
     DESTINATION_RULE,
     SPECS,
     VIRTUAL_SERVICE,
-    Config,
-    Settings,
-    Workload,
+    IstioObject,
+    MeshConfigMap,
+    MeshPod,
 )
 from wherry.api import kinds
 from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
@@ -27,16 +27,16 @@ from wherry.api.objects.service import SERVICE_NAME_LABEL, derived_name
 Topic = tuple[str, ...]
 _IMPORT: Final = ("multicluster.x-k8s.io", "ServiceImport")
 DECODERS: Final[Mapping[Kind, Callable[[bytes], Any]]] = {
-    kinds.POD: Workload.decode,
+    kinds.POD: MeshPod.decode,
     kinds.SERVICE: Decoder(Service),
     kinds.ENDPOINT_SLICE: Decoder(EndpointSlice),
-    kinds.CONFIG_MAP: Decoder(Settings),
+    kinds.CONFIG_MAP: Decoder(MeshConfigMap),
     HTTP_ROUTE: Decoder(HttpRoute),
-    **{kind: partial(Config.decode, kind) for kind in SPECS},
+    **{kind: partial(IstioObject.decode, kind) for kind in SPECS},
 }
 
 
-class Objects:
+class ObjectIndex:
     """The mesh's objects, indexed by topics: lookup keys such as `("slices", "shop/cart")`.
 
     The attribute `read` collects the topics that have been looked up.
@@ -48,7 +48,7 @@ class Objects:
 
     def put(self, kind: Kind, old: Any, new: Any) -> set[Topic]:
         """Index `new` in place of `old` (None: absent); return the index keys of both."""
-        before, after = set(_topics(old)), set(_topics(new))
+        before, after = set(_index_keys(old)), set(_index_keys(new))
         key = (kind.kind, (old if new is None else new).metadata.key)
         for topic in before - after:
             del self._topics[topic][key]
@@ -68,26 +68,26 @@ class Objects:
 
     def oldest_first(self, *topic: str) -> list[Any]:
         """Return the objects under the index key `topic`, oldest first, as conflicts are won."""
-        return sorted(self.find(*topic), key=_age)
+        return sorted(self.find(*topic), key=_age_key)
 
-    def selecting(self, kind: Kind, namespace: str, pod: Workload) -> list[Config]:
+    def policies_selecting(self, kind: Kind, namespace: str, pod: MeshPod) -> list[IstioObject]:
         """Return the `kind` policies in `namespace` whose selector matches `pod`, oldest first.
 
         Policies without a selector are not included.
         """
         labels = pod.metadata.labels.items()
         found = (each for label in labels for each in self.find(kind.kind, namespace, *label))
-        return sorted((each for each in found if pod.has(each.labels)), key=_age)
+        return sorted((each for each in found if pod.has_labels(each.labels)), key=_age_key)
 
-    def service(self, key: str) -> Service | None:
+    def get_service(self, key: str) -> Service | None:
         """Return the Service whose `namespace/name` is `key`, or None."""
         return next(iter(self.find("service", key)), None)
 
-    def pod(self, key: str) -> Workload | None:
+    def get_pod(self, key: str) -> MeshPod | None:
         """Return the pod whose `namespace/name` is `key`, or None."""
         return next(iter(self.find("pod", key)), None)
 
-    def pod_at(self, address: str) -> Workload | None:
+    def pod_by_ip(self, address: str) -> MeshPod | None:
         """Return the pod that has the IP `address`, or None; of several, the newest.
 
         An older pod with the same address has ended, but has not reported that yet.
@@ -95,7 +95,7 @@ class Objects:
         return next(reversed(self.oldest_first("address", address)), None)
 
 
-def _age(view: Any) -> tuple[str, str]:
+def _age_key(view: Any) -> tuple[str, str]:
     return view.metadata.creation_timestamp or "", view.metadata.key
 
 
@@ -117,7 +117,7 @@ def reference_key(ref: Reference, namespace: str) -> str:
     return f"{ref.namespace or namespace}/{ref.name}" if ref.is_a(kinds.SERVICE) else ""
 
 
-def named(key: str, name: str) -> str:
+def describe_service(key: str, name: str) -> str:
     """Return "Service NS/NAME" or "ServiceImport NS/NAME" for the Service `key` in messages.
 
     `name` is the name or host that the user wrote.
@@ -136,16 +136,16 @@ def service_parents(route: HttpRoute) -> Iterator[tuple[Reference, str]]:
             yield ref, reference_key(ref, route.metadata.namespace)
 
 
-def _topics(view: Any) -> Iterator[Topic]:
+def _index_keys(view: Any) -> Iterator[Topic]:
     if view is None:
         return
     meta = view.metadata
     match view:
-        case Workload():
+        case MeshPod():
             yield "pod", meta.key
             yield from (("address", each) for each in view.addresses)
             if view.guarded:
-                yield "identity", view.identity
+                yield "identity", view.spiffe_id
                 scopes = product((meta.namespace, ""), ((), *meta.labels.items()))
                 yield from (("pods with sidecar", scope, *label) for scope, label in scopes)
             elif view.addresses:
@@ -156,26 +156,32 @@ def _topics(view: Any) -> Iterator[Topic]:
                 yield "selector", meta.namespace, *min(view.spec.selector.items())
         case EndpointSlice():
             yield "slices", f"{meta.namespace}/{meta.labels.get(SERVICE_NAME_LABEL)}"
-        case Settings():
+        case MeshConfigMap():
             yield ("settings",)
         case HttpRoute():
             yield "object", HTTP_ROUTE.kind, meta.key
-            yield from _own(HTTP_ROUTE, view, [key for _, key in service_parents(view)])
+            yield from _same_namespace_keys(
+                HTTP_ROUTE, view, [key for _, key in service_parents(view)]
+            )
         case _:
             yield "object", view.kind.kind, meta.key
-            yield from _config_topics(view)
+            yield from _config_index_keys(view)
 
 
-def _config_topics(config: Config) -> Iterator[Topic]:
+def _config_index_keys(config: IstioObject) -> Iterator[Topic]:
     kind, namespace = config.kind, config.metadata.namespace
     if kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
         yield kind.kind, namespace, *min(config.labels.items(), default=())
     elif config.spec is not None:
         hosts = config.spec.hosts if kind == VIRTUAL_SERVICE else [config.spec.host]
-        yield from _own(kind, config, [service_key(each, namespace) for each in hosts])
+        yield from _same_namespace_keys(
+            kind, config, [service_key(each, namespace) for each in hosts]
+        )
 
 
-def _own(kind: Kind, view: Config | HttpRoute, services: list[str]) -> Iterator[Topic]:
+def _same_namespace_keys(
+    kind: Kind, view: IstioObject | HttpRoute, services: list[str]
+) -> Iterator[Topic]:
     """Yield a route's index keys for those `services` that are in its own namespace.
 
     A route must not redirect the traffic of another namespace's Service.

@@ -11,16 +11,16 @@ from ipaddress import ip_address
 from typing import Final
 
 from wherry.addons.mesh import envoy, inbound
-from wherry.addons.mesh.objects import Objects
-from wherry.addons.mesh.policy import Authentication
+from wherry.addons.mesh.objects import ObjectIndex
+from wherry.addons.mesh.policy import PodAuthentication
 from wherry.addons.mesh.routes import parts, table
-from wherry.addons.mesh.routes.parts import Target
-from wherry.addons.mesh.settings import Options, options
-from wherry.addons.mesh.views import Subset, TrafficPolicy, Workload
+from wherry.addons.mesh.routes.parts import RouteTarget
+from wherry.addons.mesh.settings import MeshOptions, parse_mesh_options
+from wherry.addons.mesh.views import MeshPod, Subset, TrafficPolicy
 from wherry.api import Json, mesh
 from wherry.api.objects import Service
 from wherry.api.objects.service import Endpoint, ServicePort
-from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, address, extension
+from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, extension, socket_address
 
 Resources = Iterator[tuple[str, Json]]
 """Envoy resources, each as its type and its content."""
@@ -30,39 +30,41 @@ _BY_CLIENT: Final = {"connection_properties": {"source_ip": True}}
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class UpstreamHost:
     """An upstream endpoint; `rank` is 0 if ready, 1 if serving while it terminates, else 2."""
 
     address: str
     port: int
     rank: int
-    pod: Workload | None
+    pod: MeshPod | None
     identity: str
     """The identity that the server's certificate must have; "" for plain text."""
 
 
-def of_service(objects: Objects, service: Service) -> Resources:
+def service_resources(objects: ObjectIndex, service: Service) -> Resources:
     """Yield the Envoy clusters, endpoints, listeners and routes for a Service's TCP ports."""
     if service.spec.type == "ExternalName":
         return
     key = service.metadata.key
-    rule = parts.destination_rule(objects, key)
+    rule = parts.find_destination_rule(objects, key)
     for port in (each for each in service.spec.ports if each.protocol == "TCP"):
         for subset in ("", *(each.name for each in (rule.subsets if rule else ()))):
-            target = Target(key, port.port, subset)
-            yield from of_target(objects, target, str(target))
+            target = RouteTarget(key, port.port, subset)
+            yield from target_resources(objects, target, str(target))
         if not table.why_no_listener(service):
-            yield from _listeners(objects, service, port)
+            yield from _service_port_listeners(objects, service, port)
 
 
-def _listeners(objects: Objects, service: Service, port: ServicePort) -> Resources:
-    name = str(Target(service.metadata.key, port.port))
+def _service_port_listeners(objects: ObjectIndex, service: Service, port: ServicePort) -> Resources:
+    name = str(RouteTarget(service.metadata.key, port.port))
     sticky = service.spec.session_affinity == "ClientIP"
-    if (routes := table.routes(objects, service, port)) is None:
+    if (routes := table.routes_for_port(objects, service, port)) is None:
         by_client: list[Json] = [{"source_ip": {}}] if sticky else []
-        handler = envoy.tcp(_OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client)
+        handler = envoy.tcp_proxy_filter(
+            _OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client
+        )
     else:
-        routes = [one for each in routes for one in parts.with_repeats(each)]
+        routes = [one for each in routes for one in parts.with_idempotent_retries(each)]
         if sticky:
             routes = [
                 each | {"route": each["route"] | {"hash_policy": [_BY_CLIENT]}}
@@ -76,15 +78,15 @@ def _listeners(objects: Objects, service: Service, port: ServicePort) -> Resourc
             envoy.route_table(name, routes, response_headers_to_remove=[envoy.RETRY_HEADER]),
         )
         fault = extension("fault", "filters.http.fault.v3.HTTPFault")
-        handler = envoy.http(_OUTBOUND, name, options(objects), fault)
+        handler = envoy.http_connection_manager(_OUTBOUND, name, parse_mesh_options(objects), fault)
     for ip in service.spec.cluster_ips or [service.spec.cluster_ip]:
-        yield LISTENER, _listener(ip, port.port, handler)
+        yield LISTENER, _build_listener(ip, port.port, handler)
 
 
-def _listener(ip: str, port: int, handler: Json) -> Json:
+def _build_listener(ip: str, port: int, handler: Json) -> Json:
     return {
         "name": f"{ip}_{port}",
-        "address": address(ip, port),
+        "address": socket_address(ip, port),
         "bind_to_port": False,
         "stat_prefix": _OUTBOUND,
         "traffic_direction": "OUTBOUND",
@@ -92,14 +94,19 @@ def _listener(ip: str, port: int, handler: Json) -> Json:
     }
 
 
-def of_target(objects: Objects, target: Target, name: str, *, http2: bool = False) -> Resources:
+def target_resources(
+    objects: ObjectIndex, target: RouteTarget, name: str, *, http2: bool = False
+) -> Resources:
     """Yield the Envoy cluster `name` and its endpoints, for a Service port or subset."""
-    found = hosts(objects, target)
-    service, policy = objects.service(target.service), _subset(objects, target).traffic_policy
+    found = list_upstream_hosts(objects, target)
+    service, policy = (
+        objects.get_service(target.service),
+        _effective_subset(objects, target).traffic_policy,
+    )
     balance: str = (policy.load_balancer.simple if policy.load_balancer else "") or "LEAST_REQUEST"
     if service and service.spec.session_affinity == "ClientIP" and not policy.load_balancer:
         balance = "RING_HASH"
-    cluster = envoy.cluster(
+    cluster = envoy.build_cluster(
         name, http2=http2, type="EDS", eds_cluster_config={"eds_config": ADS}, lb_policy=balance
     )
     # Also those of pods that are not ready: the cluster is then in place when they become so.
@@ -110,15 +117,15 @@ def of_target(objects: Objects, target: Target, name: str, *, http2: bool = Fals
     mutual = {"metadata": {"filter_metadata": {"envoy.transport_socket_match": _MUTUAL}}}
     endpoints = [
         {
-            "endpoint": {"address": address(each.address, each.port)},
+            "endpoint": {"address": socket_address(each.address, each.port)},
             **(mutual if each.identity else {}),
         }
-        for each in in_use(found)
+        for each in usable_hosts(found)
     ]
     yield ENDPOINTS, {"cluster_name": name, "endpoints": [{"lb_endpoints": endpoints}]}
 
 
-def in_use(found: list[Host]) -> list[Host]:
+def usable_hosts(found: list[UpstreamHost]) -> list[UpstreamHost]:
     """Return the ready endpoints, or else the terminating ones that still serve.
 
     The node's Service proxy chooses in the same way.
@@ -126,27 +133,27 @@ def in_use(found: list[Host]) -> list[Host]:
     return [each for each in found if each.rank == 0] or [each for each in found if each.rank == 1]
 
 
-def hosts(objects: Objects, target: Target) -> list[Host]:
+def list_upstream_hosts(objects: ObjectIndex, target: RouteTarget) -> list[UpstreamHost]:
     """Return all endpoints of a Service port or subset, in the Service's first IP family."""
-    service = objects.service(target.service)
+    service = objects.get_service(target.service)
     if service is None:
         return []
     names = {p.name for p in service.spec.ports if (p.port, p.protocol) == (target.port, "TCP")}
-    subset, found = _subset(objects, target), []
+    subset, found = _effective_subset(objects, target), []
     for one in objects.find("slices", target.service):
         port = next((each.port for each in one.ports if (each.name or "") in names), None)
         if port and one.address_type == (service.spec.ip_families or ["IPv4"])[0]:
-            found += [_host(objects, each, port, subset) for each in one.endpoints]
+            found += [_host_from_endpoint(objects, each, port, subset) for each in one.endpoints]
     best_last = sorted(filter(None, found), key=lambda each: (each.address, each.port, -each.rank))
     return list({(each.address, each.port): each for each in best_last}.values())
 
 
-def _subset(objects: Objects, target: Target) -> Subset:
+def _effective_subset(objects: ObjectIndex, target: RouteTarget) -> Subset:
     """Return the DestinationRule subset of `target`, with the rule's `trafficPolicy` merged in.
 
     A target without a subset gets one without labels, which covers the whole Service.
     """
-    rule = parts.destination_rule(objects, target.service)
+    rule = parts.find_destination_rule(objects, target.service)
     whole = Subset(name="", traffic_policy=rule.traffic_policy if rule else TrafficPolicy())
     own = next((e for e in (rule.subsets if rule else ()) if e.name == target.subset), whole)
     first, second = own.traffic_policy, whole.traffic_policy
@@ -156,37 +163,43 @@ def _subset(objects: Objects, target: Target) -> Subset:
     return Subset(name=own.name, labels=own.labels, traffic_policy=policy)
 
 
-def _host(objects: Objects, endpoint: Endpoint, port: int, subset: Subset) -> Host | None:
+def _host_from_endpoint(
+    objects: ObjectIndex, endpoint: Endpoint, port: int, subset: Subset
+) -> UpstreamHost | None:
     try:
         ip = str(ip_address(endpoint.addresses[0]))
     except (IndexError, ValueError):
         return None
     ref = endpoint.target_ref
     if ref and ref.kind == "Pod":
-        pod = objects.pod(f"{ref.namespace}/{ref.name}")
+        pod = objects.get_pod(f"{ref.namespace}/{ref.name}")
         if pod is None or pod.ended:  # whoever has the address must not get plain text by mistake
             return None
     else:
-        pod = objects.pod_at(ip)
-    if subset.labels and not (pod and pod.has(subset.labels)):
+        pod = objects.pod_by_ip(ip)
+    if subset.labels and not (pod and pod.has_labels(subset.labels)):
         return None
     mode = subset.traffic_policy.tls.mode if subset.traffic_policy.tls else ""
-    secure = pod and (pod.guarded if mode else wants_tls(objects, pod, port)) and mode != "DISABLE"
+    secure = (
+        pod
+        and (pod.guarded if mode else accepts_mutual_tls(objects, pod, port))
+        and mode != "DISABLE"
+    )
     if mode == "ISTIO_MUTUAL" and not secure:
         return None
     state = endpoint.conditions
     rank = 0 if state.ready is not False else 1 if state.serving else 2
-    return Host(ip, port, rank, pod, pod.identity if pod and secure else "")
+    return UpstreamHost(ip, port, rank, pod, pod.spiffe_id if pod and secure else "")
 
 
-def wants_tls(objects: Objects, pod: Workload, port: int) -> bool:
+def accepts_mutual_tls(objects: ObjectIndex, pod: MeshPod, port: int) -> bool:
     """Tell whether the sidecar of `pod` accepts mutual TLS on `port`."""
     if not pod.guarded or port in (mesh.METRICS_PORT, mesh.HEALTH_PORT):
         return False
-    return Authentication.of(objects, pod).mode(port)[0] != "DISABLE"
+    return PodAuthentication.for_pod(objects, pod).mtls_mode(port)[0] != "DISABLE"
 
 
-def of_address(objects: Objects, ip: str, pod: Workload) -> Resources:
+def pod_ip_resources(objects: ObjectIndex, ip: str, pod: MeshPod) -> Resources:
     """Yield Envoy listeners for calls to a pod's own `ip`, as headless Services' callers make.
 
     There is one for each declared port.
@@ -194,12 +207,16 @@ def of_address(objects: Objects, ip: str, pod: Workload) -> Resources:
     They pass TCP on. A pool of HTTP connections would outlive the pod whose address it has. The port
     of the metrics needs a listener too, or the caller's own would answer.
     """
-    for port in sorted({*inbound.ports(objects, pod), mesh.METRICS_PORT}):
-        to = direct(pod.identity) if wants_tls(objects, pod, port) else inbound.PASSTHROUGH
-        yield LISTENER, _listener(ip, port, envoy.tcp(_OUTBOUND, to))
+    for port in sorted({*inbound.inbound_ports(objects, pod), mesh.METRICS_PORT}):
+        to = (
+            direct_cluster_name(pod.spiffe_id)
+            if accepts_mutual_tls(objects, pod, port)
+            else inbound.PASSTHROUGH
+        )
+        yield LISTENER, _build_listener(ip, port, envoy.tcp_proxy_filter(_OUTBOUND, to))
 
 
-def direct(identity: str) -> str:
+def direct_cluster_name(identity: str) -> str:
     """Return the name of the Envoy cluster for direct calls to pods with this SPIFFE id.
 
     Dots become underscores, since a dot would cut off the cluster's label in Envoy's metrics.
@@ -208,14 +225,14 @@ def direct(identity: str) -> str:
     return f"direct|{namespace}/{account.replace('.', '_')}"
 
 
-def of_identity(identity: str) -> Resources:
+def identity_resources(identity: str) -> Resources:
     """Yield the Envoy cluster for direct mutual TLS calls to the pods of one SPIFFE id."""
     tls = envoy.client_tls([identity])
-    yield CLUSTER, envoy.original_destination(direct(identity), transport_socket=tls)
+    yield CLUSTER, envoy.original_dst_cluster(direct_cluster_name(identity), transport_socket=tls)
 
 
-def of_collector(objects: Objects, settings: Options) -> Resources:
+def trace_collector_resources(objects: ObjectIndex, settings: MeshOptions) -> Resources:
     """Yield the Envoy cluster and endpoints of the trace collector, if tracing is on."""
     if settings.tracer:
-        target = Target(settings.collector, settings.collector_port)
-        yield from of_target(objects, target, envoy.TRACING, http2=settings.tracer == "otlp")
+        target = RouteTarget(settings.collector, settings.collector_port)
+        yield from target_resources(objects, target, envoy.TRACING, http2=settings.tracer == "otlp")

@@ -16,10 +16,10 @@ import grpc
 from google.protobuf.json_format import ParseError
 
 from wherry.addons.mesh import settings
-from wherry.addons.mesh.definitions import is_istios
-from wherry.addons.mesh.feed import Feed
+from wherry.addons.mesh.definitions import is_real_istio_crd
+from wherry.addons.mesh.feed import XdsFeed
 from wherry.addons.mesh.objects import DECODERS, Topic
-from wherry.addons.mesh.status import Report
+from wherry.addons.mesh.status import StatusReport
 from wherry.addons.mesh.translate import Translator
 from wherry.api import kinds
 from wherry.api.clock import Clock
@@ -51,15 +51,15 @@ class Pilot:
     def __init__(self, api: Api, clock: Clock, rng: Random) -> None:
         self._api, self._clock, self._rng = api, clock, rng
         self._translator = Translator()
-        self.feed = Feed()
-        self._reports: dict[str, Report] = {}
+        self.feed = XdsFeed()
+        self._reports: dict[str, StatusReport] = {}
         self._writer: Driver | None = None
         self._changed = asyncio.Event()
         self.translated = asyncio.Event()
         self._definitions = Informer(api, kinds.CUSTOM_RESOURCE_DEFINITION, Meta, rng=rng)
-        self._informers = [self._informer(kind) for kind in DECODERS]
+        self._informers = [self._create_informer(kind) for kind in DECODERS]
 
-    def _informer(self, kind: Kind) -> Informer[Any]:
+    def _create_informer(self, kind: Kind) -> Informer[Any]:
         one = kind == kinds.CONFIG_MAP
         informer = Informer(
             self._api,
@@ -70,36 +70,36 @@ class Pilot:
             rng=self._rng,
             decode=DECODERS[kind],
         )
-        informer.add_listener(partial(self._put, kind))
+        informer.add_listener(partial(self._on_object_change, kind))
         return informer
 
-    def _put(self, kind: Kind, old: Any, new: Any) -> None:
-        self._translator.put(kind, old, new)
+    def _on_object_change(self, kind: Kind, old: Any, new: Any) -> None:
+        self._translator.update_object(kind, old, new)
         self._changed.set()
 
-    async def follow(self) -> None:
+    async def watch_and_publish(self) -> None:
         """Watch the cluster and publish updated Envoy resources to the nodes, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._definitions.run())
             for each in self._informers:
-                tasks.create_task(self._once_defined(each))
+                tasks.create_task(self._run_when_crd_exists(each))
             for each in (self._definitions, *self._informers):
                 await each.synced.wait()
             while True:
                 self._changed.clear()
-                for count, (unit, output) in enumerate(self._translator.changes(), 1):
+                for count, (unit, output) in enumerate(self._translator.translate_stale_units(), 1):
                     try:
-                        self.feed.put(unit, output)
+                        self.feed.stage_resources(unit, output)
                     except ParseError:
                         log.exception("%s keeps its configuration", " ".join(unit))
-                    self._report(unit, output.report)
+                    self._record_status_report(unit, output.report)
                     if count % _UNITS_PER_TURN == 0:
                         await asyncio.sleep(0)
                 self.feed.publish()
                 self.translated.set()
                 await self._changed.wait()
 
-    async def _once_defined(self, informer: Informer[Any]) -> None:
+    async def _run_when_crd_exists(self, informer: Informer[Any]) -> None:
         """Run `informer` once its kind's CRD exists; at first start the leader must create it."""
         await self._definitions.synced.wait()
         custom = informer.kind.group.endswith((".istio.io", "gateway.networking.k8s.io"))
@@ -107,7 +107,7 @@ class Pilot:
             await asyncio.sleep(0.2)
         await informer.run()
 
-    def _report(self, unit: Topic, report: Report | None) -> None:
+    def _record_status_report(self, unit: Topic, report: StatusReport | None) -> None:
         key = " ".join(unit)
         if report is None:
             self._reports.pop(key, None)
@@ -129,13 +129,17 @@ class Pilot:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Return the status patch or Events for the route, policy or ConfigMap `key`."""
         report = self._reports.get(key)
-        return Result(report.actions(env.now) if report and not self._stands_back else ())
+        return Result(
+            report.status_actions(env.now) if report and not self._is_real_istio_installed else ()
+        )
 
     @property
-    def _stands_back(self) -> bool:
-        return any(is_istios(each.metadata) for each in self._definitions.items.values())
+    def _is_real_istio_installed(self) -> bool:
+        return any(is_real_istio_crd(each.metadata) for each in self._definitions.items.values())
 
-    async def listen(self, address: str, credentials: Callable[[], grpc.ServerCredentials]) -> None:
+    async def serve_xds(
+        self, address: str, credentials: Callable[[], grpc.ServerCredentials]
+    ) -> None:
         """Serve xDS to the nodes on `address` until cancelled.
 
         The server pauses while the API is unreachable or a real Istio is installed.
@@ -143,14 +147,16 @@ class Pilot:
         await self.translated.wait()
         told = False
         while True:
-            if await self._is_fit():
-                server = stream.server(self.feed.serve, *stream.KEEPALIVE, _LARGE_REQUESTS)
+            if await self._can_serve_xds():
+                server = stream.create_xds_server(
+                    self.feed.serve, *stream.KEEPALIVE, _LARGE_REQUESTS
+                )
                 try:
                     server.add_secure_port(address, credentials())
                     await server.start()
                     log.info("serving nodes on %s", address)
                     told = False
-                    while await self._is_fit():  # noqa: ASYNC110
+                    while await self._can_serve_xds():  # noqa: ASYNC110
                         await asyncio.sleep(_CHECK_S)
                 except (RuntimeError, OSError) as error:
                     level, told = logging.DEBUG if told else logging.WARNING, True
@@ -159,7 +165,7 @@ class Pilot:
                     await server.stop(None)
             await asyncio.sleep(_CHECK_S)
 
-    async def _is_fit(self) -> bool:
+    async def _can_serve_xds(self) -> bool:
         """Tell whether Pilot may serve xDS: the store has quorum, and no Istio is installed."""
         try:
             async with asyncio.timeout(_PATIENCE_S):
@@ -168,7 +174,7 @@ class Pilot:
             pass
         except (TimeoutError, UnavailableError, StatusError):
             return False
-        return not self._stands_back
+        return not self._is_real_istio_installed
 
 
 _LARGE_REQUESTS: Final = ("grpc.max_receive_message_length", 64 << 20)

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.objects import ObjectIndex
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-mesh"
@@ -18,7 +18,7 @@ _FORMS: Final = {
 
 
 @dataclass(slots=True)
-class Options:
+class MeshOptions:
     """The mesh's tracing and access log settings, with the `problems` found in them.
 
     `tracer` is `otlp`, `zipkin` or "" for none; `collector` is a Service's `namespace/name`.
@@ -32,9 +32,9 @@ class Options:
     problems: list[str] = field(default_factory=list)
 
 
-def options(objects: Objects) -> Options:
+def parse_mesh_options(objects: ObjectIndex) -> MeshOptions:
     """Parse the ConfigMap `wherry-mesh`; an invalid setting is noted and keeps its default."""
-    found = Options()
+    found = MeshOptions()
     for key, text in sorted(
         item for each in objects.find("settings") for item in each.data.items()
     ):

@@ -15,17 +15,17 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from wherry.addons.mesh import inbound, policy
-from wherry.addons.mesh.objects import Objects, named, service_key, service_parents
+from wherry.addons.mesh.objects import ObjectIndex, describe_service, service_key, service_parents
 from wherry.addons.mesh.routes import http_route, parts, table, virtual_service
-from wherry.addons.mesh.routes.parts import Target, Translation
-from wherry.addons.mesh.settings import options
+from wherry.addons.mesh.routes.parts import RouteTarget, RouteTranslation
+from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
     DESTINATION_RULE,
     ROOT_NAMESPACE,
     VIRTUAL_SERVICE,
-    Config,
-    Workload,
+    IstioObject,
+    MeshPod,
 )
 from wherry.api import Json, mesh
 from wherry.api.conditions import transition_time
@@ -38,7 +38,7 @@ CONTROLLER: Final = mesh.CONTROLLER
 _NOT_HTTP: Final = "has no such HTTP port; name the port http, or give it appProtocol: http"
 
 
-class Verdict(NamedTuple):
+class StatusCondition(NamedTuple):
     """A status condition without `lastTransitionTime`; `holds` is its status."""
 
     type: str
@@ -47,22 +47,22 @@ class Verdict(NamedTuple):
     message: str = ""
 
 
-_ACCEPTED: Final = Verdict("Accepted", holds=True, reason="Accepted")
+_ACCEPTED: Final = StatusCondition("Accepted", holds=True, reason="Accepted")
 
 
-def _refused(reason: str, message: str) -> Verdict:
-    return Verdict("Accepted", holds=False, reason=reason, message=message)
+def _not_accepted(reason: str, message: str) -> StatusCondition:
+    return StatusCondition("Accepted", holds=False, reason=reason, message=message)
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class StatusReport:
     """The conditions for one mesh object, by HTTPRoute parentRef; other kinds use the key None."""
 
     kind: Kind
     view: Any
-    verdicts: dict[Reference | None, list[Verdict]]
+    verdicts: dict[Reference | None, list[StatusCondition]]
 
-    def actions(self, now: float) -> list[Patch | Emit]:
+    def status_actions(self, now: float) -> list[Patch | Emit]:
         """Return the object's status patch if it is outdated, or Events for the ConfigMap.
 
         Entries that other controllers wrote in an HTTPRoute's `status.parents` are kept.
@@ -72,7 +72,7 @@ class Report:
             return [warning(self.kind, meta, v.reason, v.message) for v in self.verdicts[None]]
         old = self.view.status
         if self.kind != HTTP_ROUTE:
-            new = self._conditions(old, self.verdicts[None], now)
+            new = self._updated_conditions(old, self.verdicts[None], now)
             changed = new != old.get("conditions")
             return [patch_status(self.kind, meta, {"conditions": new})] if changed else []
         own = [each for each in old.get("parents", ()) if each["controllerName"] == CONTROLLER]
@@ -80,14 +80,16 @@ class Report:
         for ref, verdicts in self.verdicts.items():
             parent = msgspec.to_builtins(ref)
             earlier: Json = next((each for each in own if each["parentRef"] == parent), {})
-            conditions = self._conditions(earlier, verdicts, now)
+            conditions = self._updated_conditions(earlier, verdicts, now)
             new.append(
                 {"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}
             )
         others = [each for each in old.get("parents", ()) if each not in own]
         return [patch_status(self.kind, meta, {"parents": others + new})] if new != own else []
 
-    def _conditions(self, old: Json, verdicts: list[Verdict], now: float) -> list[Json]:
+    def _updated_conditions(
+        self, old: Json, verdicts: list[StatusCondition], now: float
+    ) -> list[Json]:
         before = {each.get("type"): each for each in old.get("conditions", ())}
         return [
             {
@@ -102,50 +104,60 @@ class Report:
         ]
 
 
-def of_settings(objects: Objects) -> Report:
+def settings_report(objects: ObjectIndex) -> StatusReport:
     """Report the problems in the mesh's ConfigMap, such as an unknown trace collector."""
-    settings, found = options(objects), Translation()
+    settings, found = parse_mesh_options(objects), RouteTranslation()
     if settings.tracer:
-        found.cluster(objects, Target(settings.collector, settings.collector_port))
+        found.resolve_cluster_name(
+            objects, RouteTarget(settings.collector, settings.collector_port)
+        )
     problems = [*settings.problems, *found.unresolved][:10]
     (view,) = objects.find("settings")
-    return Report(CONFIG_MAP, view, {None: [_refused("InvalidSetting", each) for each in problems]})
+    return StatusReport(
+        CONFIG_MAP, view, {None: [_not_accepted("InvalidSetting", each) for each in problems]}
+    )
 
 
-def of_object(objects: Objects, view: Config | HttpRoute) -> Report:
+def object_report(objects: ObjectIndex, view: IstioObject | HttpRoute) -> StatusReport:
     """Compute the status conditions of an HTTPRoute or of an object of Istio's kinds."""
     if isinstance(view, HttpRoute):
         parents = service_parents(view)
-        return Report(
-            HTTP_ROUTE, view, {ref: _parent(objects, view, ref, of) for ref, of in parents}
+        return StatusReport(
+            HTTP_ROUTE,
+            view,
+            {ref: _parent_ref_conditions(objects, view, ref, of) for ref, of in parents},
         )
     if view.kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
-        verdicts = [_policy(objects, view)]
+        verdicts = [_policy_condition(objects, view)]
     elif view.problem:
-        verdicts = [_refused("Invalid", view.problem)]
+        verdicts = [_not_accepted("Invalid", view.problem)]
     elif view.kind == DESTINATION_RULE:
-        verdicts = [_destination_rule(objects, view)]
+        verdicts = [_destination_rule_condition(objects, view)]
     else:
-        verdicts = _virtual_service(objects, view)
-    return Report(view.kind, view, {None: verdicts})
+        verdicts = _virtual_service_conditions(objects, view)
+    return StatusReport(view.kind, view, {None: verdicts})
 
 
-def _policy(objects: Objects, config: Config) -> Verdict:
+def _policy_condition(objects: ObjectIndex, config: IstioObject) -> StatusCondition:
     authorizes, namespace = config.kind == AUTHORIZATION_POLICY, config.metadata.namespace
     if authorizes and policy.is_dry_run(config):
-        return _refused("DryRun", f"not enforced, as {policy.DRY_RUN} asks; nothing is logged")
-    if refusal := _invalid(config):
+        return _not_accepted("DryRun", f"not enforced, as {policy.DRY_RUN} asks; nothing is logged")
+    if refusal := _invalid_policy_condition(config):
         return refusal
     everywhere = namespace == ROOT_NAMESPACE and (authorizes or not config.labels)
     label = min(config.labels.items(), default=())
     pods, bare = (
-        sorted((each for each in found if each.has(config.labels)), key=lambda e: e.metadata.key)
+        sorted(
+            (each for each in found if each.has_labels(config.labels)), key=lambda e: e.metadata.key
+        )
         for found in (
             objects.find("pods with sidecar", "" if everywhere else namespace, *label),
             objects.find("pods without sidecar", namespace),
         )
     )
-    if flaw := (_http_on_tcp if authorizes else _conflict)(objects, config, pods):
+    if flaw := (_http_on_tcp_condition if authorizes else _conflict_condition)(
+        objects, config, pods
+    ):
         return flaw
     if bare:
         message = f"does not protect pods without a sidecar, such as {bare[0].metadata.name}"
@@ -155,57 +167,69 @@ def _policy(objects: Objects, config: Config) -> Verdict:
     return _ACCEPTED
 
 
-def _invalid(config: Config) -> Verdict | None:
+def _invalid_policy_condition(config: IstioObject) -> StatusCondition | None:
     """Return Accepted=False for an invalid Istio security policy, else None.
 
     Such a policy was stored before admission began to refuse it.
     """
     if any(not key or "*" in key + value for key, value in config.labels.items()):
-        return _refused("Invalid", "has no effect: a selector takes no wildcard and no empty key")
+        return _not_accepted(
+            "Invalid", "has no effect: a selector takes no wildcard and no empty key"
+        )
     if config.kind != AUTHORIZATION_POLICY:
         why = config.problem
-        return _refused("Invalid", f"is treated as STRICT: {why}") if why else None
+        return _not_accepted("Invalid", f"is treated as STRICT: {why}") if why else None
     try:
-        policy.translate(config, http=True)
+        policy.translate_to_rbac(config, http=True)
     except ValueError as error:
-        return _refused("Invalid", f"denies all requests to the pods that it selects: {error}")
+        return _not_accepted("Invalid", f"denies all requests to the pods that it selects: {error}")
     if config.spec.action == "DENY" and not config.spec.rules:
-        return _refused("Invalid", "has no effect: DENY needs rules; the rule {} matches all")
+        return _not_accepted("Invalid", "has no effect: DENY needs rules; the rule {} matches all")
     return None
 
 
-def _conflict(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
+def _conflict_condition(
+    objects: ObjectIndex, config: IstioObject, pods: Sequence[MeshPod]
+) -> StatusCondition | None:
     """Report a PeerAuthentication that another one of the same scope overrides."""
     kind, meta = config.kind, config.metadata
     if not config.labels:
-        first = policy.winner(objects.oldest_first(kind.kind, meta.namespace)).metadata.name
+        first = policy.effective_authentication(
+            objects.oldest_first(kind.kind, meta.namespace)
+        ).metadata.name
         why = f"PeerAuthentication {first} applies instead"
-        return _refused("Conflicted", why) if first != meta.name else None
+        return _not_accepted("Conflicted", why) if first != meta.name else None
     lost = [
         f"PeerAuthentication {first} applies instead to pod {pod.metadata.name}"
         for pod in pods
-        if (first := policy.winner(objects.selecting(kind, meta.namespace, pod)).metadata.name)
+        if (
+            first := policy.effective_authentication(
+                objects.policies_selecting(kind, meta.namespace, pod)
+            ).metadata.name
+        )
         != meta.name
     ]
     if not lost:
         return None
-    return _refused("Conflicted", lost[0])._replace(holds=len(lost) < len(pods))
+    return _not_accepted("Conflicted", lost[0])._replace(holds=len(lost) < len(pods))
 
 
-def _http_on_tcp(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
+def _http_on_tcp_condition(
+    objects: ObjectIndex, config: IstioObject, pods: Sequence[MeshPod]
+) -> StatusCondition | None:
     """Return a PortNotHTTP condition if an HTTP rule covers a plain TCP port of `pods`.
 
     `config` is the AuthorizationPolicy. The result is None if it has no such rule.
     """
-    if not any(map(policy.is_about_http, config.spec.rules)):
+    if not any(map(policy.has_http_conditions, config.spec.rules)):
         return None  # so that the Services of its pods are not read
     seen = {mesh.METRICS_PORT}
     for pod in pods:
         for port in sorted(
-            {n for n, http in inbound.ports(objects, pod).items() if not http} - seen
+            {n for n, http in inbound.inbound_ports(objects, pod).items() if not http} - seen
         ):
             seen.add(port)
-            if (index := policy.http_rule_on(config, port)) is None:
+            if (index := policy.first_http_rule_index(config, port)) is None:
                 continue
             does = "never matches there"
             if config.spec.action == "DENY":
@@ -218,19 +242,21 @@ def _http_on_tcp(objects: Objects, config: Config, pods: Sequence[Workload]) -> 
     return None
 
 
-def _destination_rule(objects: Objects, config: Config) -> Verdict:
+def _destination_rule_condition(objects: ObjectIndex, config: IstioObject) -> StatusCondition:
     meta, host = config.metadata, config.spec.host
     key = service_key(host, meta.namespace)
-    if why := _why_not_parent(objects, meta.namespace, key, routes=False):
-        return _refused("NoMatchingHost", f"{named(key, host)} {why}")
+    if why := _why_invalid_parent(objects, meta.namespace, key, routes=False):
+        return _not_accepted("NoMatchingHost", f"{describe_service(key, host)} {why}")
     if (first := objects.oldest_first(config.kind.kind, key)[0].metadata).name != meta.name:
-        return _refused("Conflicted", f"the older DestinationRule {first.name} applies to {host}")
+        return _not_accepted(
+            "Conflicted", f"the older DestinationRule {first.name} applies to {host}"
+        )
     return _ACCEPTED
 
 
-def _virtual_service(objects: Objects, config: Config) -> list[Verdict]:
+def _virtual_service_conditions(objects: ObjectIndex, config: IstioObject) -> list[StatusCondition]:
     """Return a VirtualService's conditions; it is Accepted if it acts on any port of a host."""
-    found = [each for host in config.spec.hosts for each in _of_host(objects, config, host)]
+    found = [each for host in config.spec.hosts for each in _host_conditions(objects, config, host)]
     flaw = next((each for each in found if each != _ACCEPTED), None)
     if flaw is None:
         return [_ACCEPTED]
@@ -241,59 +267,77 @@ def _virtual_service(objects: Objects, config: Config) -> list[Verdict]:
     return [flaw, _ACCEPTED]
 
 
-def _of_host(objects: Objects, config: Config, host: str) -> Iterator[Verdict]:
+def _host_conditions(
+    objects: ObjectIndex, config: IstioObject, host: str
+) -> Iterator[StatusCondition]:
     meta = config.metadata
     key = service_key(host, meta.namespace)
-    service = objects.service(key)
-    why = _why_not_parent(objects, meta.namespace, key, routes=True)
-    ports = [e for e in service.spec.ports if table.takes_routes(service, e)] if service else []
+    service = objects.get_service(key)
+    why = _why_invalid_parent(objects, meta.namespace, key, routes=True)
+    ports = (
+        [e for e in service.spec.ports if table.accepts_portless_routes(service, e)]
+        if service
+        else []
+    )
     if why or service is None or not ports:
-        yield _refused("NoMatchingHost", f"{named(key, host)} {why or _NOT_HTTP}")
+        yield _not_accepted("NoMatchingHost", f"{describe_service(key, host)} {why or _NOT_HTTP}")
         return
     for port in ports:
         found = virtual_service.translate(objects, config, port.port)
-        yield from (_refused("Invalid", f"http[{n}]: {why}") for n, why in found.invalid.items())
-        holder = table.virtual_service_of(objects, service, port)
-        if holder is None or found.is_void(len(config.spec.http)):
+        yield from (
+            _not_accepted("Invalid", f"http[{n}]: {why}") for n, why in found.invalid.items()
+        )
+        holder = table.effective_virtual_service(objects, service, port)
+        if holder is None or found.are_all_rules_invalid(len(config.spec.http)):
             continue
         if (first := holder[0].metadata.name) != meta.name:
-            yield _refused("Conflicted", f"the older VirtualService {first} applies to {host}")
+            yield _not_accepted("Conflicted", f"the older VirtualService {first} applies to {host}")
             continue
         yield _ACCEPTED
         for why in found.unresolved:
-            yield Verdict("ResolvedRefs", holds=False, reason="DestinationNotFound", message=why)
+            yield StatusCondition(
+                "ResolvedRefs", holds=False, reason="DestinationNotFound", message=why
+            )
 
 
-def _why_not_parent(objects: Objects, namespace: str, key: str, *, routes: bool) -> str:
+def _why_invalid_parent(objects: ObjectIndex, namespace: str, key: str, *, routes: bool) -> str:
     if not key.startswith(f"{namespace}/"):
         return "is in another namespace; only that namespace can configure it"
-    if (service := objects.service(key)) is None:
+    if (service := objects.get_service(key)) is None:
         return "is not found"
     return table.why_no_listener(service) if routes else ""
 
 
-def _parent(objects: Objects, route: HttpRoute, ref: Reference, key: str) -> list[Verdict]:
-    found, service = http_route.translate(objects, route), objects.service(key)
-    resolved = Verdict("ResolvedRefs", holds=True, reason="ResolvedRefs")
+def _parent_ref_conditions(
+    objects: ObjectIndex, route: HttpRoute, ref: Reference, key: str
+) -> list[StatusCondition]:
+    found, service = http_route.translate(objects, route), objects.get_service(key)
+    resolved = StatusCondition("ResolvedRefs", holds=True, reason="ResolvedRefs")
     if found.unresolved:
         resolved = resolved._replace(
             holds=False, reason="BackendNotFound", message=found.unresolved[0]
         )
-    why = _why_not_parent(objects, route.metadata.namespace, key, routes=True)
+    why = _why_invalid_parent(objects, route.metadata.namespace, key, routes=True)
     if why or service is None:
-        return [_refused("NoMatchingParent", f"{named(key, ref.name)} {why}"), resolved]
+        return [
+            _not_accepted("NoMatchingParent", f"{describe_service(key, ref.name)} {why}"),
+            resolved,
+        ]
     tcp = (each for each in service.spec.ports if each.port in parts.tcp_ports(service))
-    ports = [each for each in tcp if table.attaches(ref, service, each)]
+    ports = [each for each in tcp if table.attaches_to_port(ref, service, each)]
     if not ports:
-        return [_refused("NoMatchingParent", f"{named(key, ref.name)} {_NOT_HTTP}"), resolved]
-    holders = [table.virtual_service_of(objects, service, each) for each in ports]
+        return [
+            _not_accepted("NoMatchingParent", f"{describe_service(key, ref.name)} {_NOT_HTTP}"),
+            resolved,
+        ]
+    holders = [table.effective_virtual_service(objects, service, each) for each in ports]
     if holders[0] and all(holders):
-        why = f"VirtualService {holders[0][0].metadata.name} applies to {named(key, ref.name)}"
-        return [_refused("Conflicted", why), resolved]
+        why = f"VirtualService {holders[0][0].metadata.name} applies to {describe_service(key, ref.name)}"
+        return [_not_accepted("Conflicted", why), resolved]
     dropped = "; ".join(f"Dropped Rule {n}: {why}" for n, why in sorted(found.invalid.items()))
     if not dropped:
         return [_ACCEPTED, resolved]
-    unsupported = _refused("UnsupportedValue", dropped)
-    if found.is_void(len(route.spec.rules)):
+    unsupported = _not_accepted("UnsupportedValue", dropped)
+    if found.are_all_rules_invalid(len(route.spec.rules)):
         return [unsupported, resolved]
     return [_ACCEPTED, resolved, unsupported._replace(type="PartiallyInvalid", holds=True)]

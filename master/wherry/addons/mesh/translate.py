@@ -9,61 +9,61 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wherry.addons.mesh import envoy, inbound, outbound, status
-from wherry.addons.mesh.objects import Objects, Topic
-from wherry.addons.mesh.settings import options
+from wherry.addons.mesh.objects import ObjectIndex, Topic
+from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.api import Json
 from wherry.api.kinds import Kind
-from wherry.xds.resource import CLUSTER, SECRET, Key
+from wherry.xds.resource import CLUSTER, SECRET, ResourceKey
 
 _UNITS: Final = ("service", "pod", "address", "identity", "settings", "object")
 _BASE: Final = ("base",)
 
 
 @dataclass(slots=True)
-class Output:
+class TranslationOutput:
     """The Envoy resources and status report for one Service, pod or other translated unit.
 
     If `node` is set, only that node gets the resources.
     """
 
-    resources: dict[Key, Json] = field(default_factory=dict)
+    resources: dict[ResourceKey, Json] = field(default_factory=dict)
     node: str = ""
-    report: status.Report | None = None
+    report: status.StatusReport | None = None
 
 
 class Translator:
     """Translates objects to Envoy resources incrementally, redoing only what a change affects.
 
-    `put` takes the changes, and `changes` yields the new translations.
+    `update_object` takes the changes, and `translate_stale_units` yields the new translations.
     """
 
     def __init__(self) -> None:
-        self.objects = Objects()
+        self.objects = ObjectIndex()
         self._stale: set[Topic] = {_BASE}
         self._reads: dict[Topic, set[Topic]] = {}
         self._readers: dict[Topic, set[Topic]] = {}
 
-    def put(self, kind: Kind, old: Any, new: Any) -> None:
+    def update_object(self, kind: Kind, old: Any, new: Any) -> None:
         """Replace the object `old` by `new` (None: absent), and mark its dependents stale."""
         for topic in self.objects.put(kind, old, new):
             self._stale.update(self._readers.get(topic, ()))
             if topic[0] in _UNITS:
                 self._stale.add(topic)
 
-    def changes(self) -> Iterator[tuple[Topic, Output]]:
+    def translate_stale_units(self) -> Iterator[tuple[Topic, TranslationOutput]]:
         """Yield each stale unit, such as a Service or pod, with its new Envoy resources.
 
-        `put` may be called between two results.
+        `update_object` may be called between two results.
         """
         while self._stale:
             unit = self._stale.pop()
             self.objects.read = set()
             exists = unit in self.objects or unit == _BASE
-            output = self._translate(unit) if exists else Output()
-            self._remember(unit, self.objects.read - {unit})
+            output = self._translate_unit(unit) if exists else TranslationOutput()
+            self._record_dependencies(unit, self.objects.read - {unit})
             yield unit, output
 
-    def _remember(self, unit: Topic, read: set[Topic]) -> None:
+    def _record_dependencies(self, unit: Topic, read: set[Topic]) -> None:
         for topic in self._reads.pop(unit, set()) - read:
             self._readers[topic].remove(unit)
             if not self._readers[topic]:
@@ -73,29 +73,31 @@ class Translator:
         if read:
             self._reads[unit] = read
 
-    def _translate(self, unit: Topic) -> Output:
-        objects, found = self.objects, Output()
+    def _translate_unit(self, unit: Topic) -> TranslationOutput:
+        objects, found = self.objects, TranslationOutput()
         uid, resources = "", list[tuple[str, Json]]()
         match unit:
-            case ("service", key) if service := objects.service(key):
-                resources += outbound.of_service(objects, service)
-            case ("pod", key) if (pod := objects.pod(key)) and pod.meshed and pod.node:
+            case ("service", key) if service := objects.get_service(key):
+                resources += outbound.service_resources(objects, service)
+            case ("pod", key) if (pod := objects.get_pod(key)) and pod.meshed and pod.node:
                 uid, found.node = pod.metadata.uid, pod.node
-                resources += inbound.resources(objects, pod)
-            case ("address", ip) if (pod := objects.pod_at(ip)) and pod.meshed:
-                resources += outbound.of_address(objects, ip, pod)
+                resources += inbound.build_pod_resources(objects, pod)
+            case ("address", ip) if (pod := objects.pod_by_ip(ip)) and pod.meshed:
+                resources += outbound.pod_ip_resources(objects, ip, pod)
             case ("identity", identity):
-                resources += outbound.of_identity(identity)
+                resources += outbound.identity_resources(identity)
             case ("settings",):
-                resources += outbound.of_collector(objects, options(objects))
-                found.report = status.of_settings(objects)
+                resources += outbound.trace_collector_resources(
+                    objects, parse_mesh_options(objects)
+                )
+                found.report = status.settings_report(objects)
             case ("object", *_):
-                found.report = status.of_object(objects, *objects.find(*unit))
+                found.report = status.object_report(objects, *objects.find(*unit))
             case ("base",):
-                resources += [(SECRET, each) for each in envoy.secrets()]
-                resources.append((CLUSTER, envoy.original_destination(inbound.PASSTHROUGH)))
+                resources += [(SECRET, each) for each in envoy.sds_secrets()]
+                resources.append((CLUSTER, envoy.original_dst_cluster(inbound.PASSTHROUGH)))
             case _:
                 pass  # a pod without a sidecar
         for kind, each in resources:
-            found.resources[Key(uid, kind, each.get("name") or each["cluster_name"])] = each
+            found.resources[ResourceKey(uid, kind, each.get("name") or each["cluster_name"])] = each
         return found

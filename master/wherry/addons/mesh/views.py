@@ -64,11 +64,11 @@ _CONDITION_KEY: Final = (
 )
 
 
-class Strict(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StrictView(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The base of the views of Istio's specs, which refuse unknown fields when decoded."""
 
 
-class Filled(Strict, frozen=True, kw_only=True):
+class NonEmptyView(StrictView, frozen=True, kw_only=True):
     """The base of the parts of Istio's specs in which at least one field must be set."""
 
     def __post_init__(self) -> None:
@@ -76,22 +76,22 @@ class Filled(Strict, frozen=True, kw_only=True):
             raise ValueError("at least one field must be set")
 
 
-class Selector(Strict, frozen=True, kw_only=True):
+class WorkloadSelector(StrictView, frozen=True, kw_only=True):
     """The pods that a policy is for; without labels, all of its namespace."""
 
     match_labels: dict[str, str] = {}
 
 
-class MutualTls(Strict, frozen=True, kw_only=True):
+class MutualTls(StrictView, frozen=True, kw_only=True):
     """STRICT refuses plain text, PERMISSIVE accepts both; UNSET takes the mode of the wider scope."""
 
     mode: Literal["UNSET", "DISABLE", "PERMISSIVE", "STRICT"] = "UNSET"
 
 
-class PeerAuthentication(Strict, frozen=True, kw_only=True):
+class PeerAuthentication(StrictView, frozen=True, kw_only=True):
     """Whether pods accept connections without mutual TLS."""
 
-    selector: Selector = Selector()
+    selector: WorkloadSelector = WorkloadSelector()
     mtls: MutualTls = MutualTls()
     port_level_mtls: dict[str, MutualTls] = {}
 
@@ -103,7 +103,7 @@ class PeerAuthentication(Strict, frozen=True, kw_only=True):
                 raise ValueError(f"portLevelMtls: {port[:20]!r} is not a port number")
 
 
-class Source(Filled, frozen=True, kw_only=True):
+class Source(NonEmptyView, frozen=True, kw_only=True):
     """The caller; all fields must match. A value may begin or end with `*`."""
 
     principals: Values = None
@@ -116,7 +116,7 @@ class Source(Filled, frozen=True, kw_only=True):
     not_ip_blocks: Values = None
 
 
-class Operation(Filled, frozen=True, kw_only=True):
+class Operation(NonEmptyView, frozen=True, kw_only=True):
     """What is asked for; all fields must match. A value may begin or end with `*`."""
 
     hosts: Values = None
@@ -129,19 +129,19 @@ class Operation(Filled, frozen=True, kw_only=True):
     not_paths: Paths = None
 
 
-class From(Strict, frozen=True, kw_only=True):
+class RuleFrom(StrictView, frozen=True, kw_only=True):
     """One kind of caller."""
 
     source: Source
 
 
-class To(Strict, frozen=True, kw_only=True):
+class RuleTo(StrictView, frozen=True, kw_only=True):
     """One kind of request."""
 
     operation: Operation
 
 
-class When(Strict, frozen=True, kw_only=True):
+class RuleCondition(StrictView, frozen=True, kw_only=True):
     """A further condition."""
 
     key: Annotated[str, Meta(pattern=_CONDITION_KEY)]
@@ -149,25 +149,25 @@ class When(Strict, frozen=True, kw_only=True):
     not_values: Values = None
 
 
-class PolicyRule(Strict, frozen=True, kw_only=True):
+class PolicyRule(StrictView, frozen=True, kw_only=True):
     """Matches a request if one of `from`, one of `to` and all of `when` do."""
 
-    sources: Annotated[list[From], Meta(min_length=1)] | None = msgspec.field(
+    sources: Annotated[list[RuleFrom], Meta(min_length=1)] | None = msgspec.field(
         name="from", default=None
     )
-    to: Annotated[list[To], Meta(min_length=1)] | None = None
-    when: list[When] = []
+    to: Annotated[list[RuleTo], Meta(min_length=1)] | None = None
+    when: list[RuleCondition] = []
 
 
-class AuthorizationPolicy(Strict, frozen=True, kw_only=True):
+class AuthorizationPolicy(StrictView, frozen=True, kw_only=True):
     """Which requests pods accept. DENY comes first; where any ALLOW exists, one must match."""
 
-    selector: Selector = Selector()
+    selector: WorkloadSelector = WorkloadSelector()
     action: Literal["ALLOW", "DENY"] = "ALLOW"
     rules: list[PolicyRule] = []
 
 
-class StringMatch(Strict, frozen=True, kw_only=True):
+class StringMatch(StrictView, frozen=True, kw_only=True):
     """Matches a string exactly, by prefix, or by a whole-text RE2 expression; if empty, any string."""
 
     exact: Text | None = None
@@ -175,7 +175,7 @@ class StringMatch(Strict, frozen=True, kw_only=True):
     regex: Text | None = None
 
 
-class HttpMatch(Strict, frozen=True, kw_only=True):
+class HttpMatch(StrictView, frozen=True, kw_only=True):
     """Matches an HTTP request; all of its fields must match."""
 
     name: str = ""
@@ -189,13 +189,13 @@ class HttpMatch(Strict, frozen=True, kw_only=True):
     port: Port | None = None
 
 
-class PortSelector(Strict, frozen=True, kw_only=True):
+class PortSelector(StrictView, frozen=True, kw_only=True):
     """A port of a Service."""
 
     number: Port
 
 
-class Destination(Strict, frozen=True, kw_only=True):
+class Destination(StrictView, frozen=True, kw_only=True):
     """A Service, or a subset that its DestinationRule defines."""
 
     host: Host
@@ -203,7 +203,7 @@ class Destination(Strict, frozen=True, kw_only=True):
     port: PortSelector | None = None
 
 
-class HeaderOperations(Strict, frozen=True, kw_only=True):
+class HeaderOperations(StrictView, frozen=True, kw_only=True):
     """Changes to headers."""
 
     set: dict[str, Text] = {}
@@ -211,14 +211,14 @@ class HeaderOperations(Strict, frozen=True, kw_only=True):
     remove: list[str] = []
 
 
-class Headers(Strict, frozen=True, kw_only=True):
+class Headers(StrictView, frozen=True, kw_only=True):
     """Changes to the headers of requests and of responses."""
 
     request: HeaderOperations = HeaderOperations()
     response: HeaderOperations = HeaderOperations()
 
 
-class WeightedDestination(Strict, frozen=True, kw_only=True):
+class WeightedDestination(StrictView, frozen=True, kw_only=True):
     """A destination and its share of the requests."""
 
     destination: Destination
@@ -226,7 +226,7 @@ class WeightedDestination(Strict, frozen=True, kw_only=True):
     headers: Headers = Headers()
 
 
-class Retries(Strict, frozen=True, kw_only=True):
+class Retries(StrictView, frozen=True, kw_only=True):
     """How often a request is repeated, and after which failures; 0 attempts means never."""
 
     attempts: Annotated[int, Meta(ge=0, le=100)] = 0
@@ -234,41 +234,41 @@ class Retries(Strict, frozen=True, kw_only=True):
     retry_on: Annotated[str, Meta(pattern=f"^{_RETRY_ON}(, ?{_RETRY_ON})*$")] | None = None
 
 
-class Percent(Strict, frozen=True, kw_only=True):
+class Percent(StrictView, frozen=True, kw_only=True):
     """A share of the requests, from 0 to 100."""
 
     value: Annotated[float, Meta(ge=0, le=100)] = 0
 
 
-class Delay(Strict, frozen=True, kw_only=True):
+class FaultDelay(StrictView, frozen=True, kw_only=True):
     """Holds requests back."""
 
     fixed_delay: Duration
     percentage: Percent = Percent()
 
 
-class Abort(Strict, frozen=True, kw_only=True):
+class FaultAbort(StrictView, frozen=True, kw_only=True):
     """Answers requests with this status."""
 
     http_status: Annotated[int, Meta(ge=200, le=599)]
     percentage: Percent = Percent()
 
 
-class Fault(Filled, frozen=True, kw_only=True):
+class FaultInjection(NonEmptyView, frozen=True, kw_only=True):
     """Faults that the caller's sidecar injects."""
 
-    delay: Delay | None = None
-    abort: Abort | None = None
+    delay: FaultDelay | None = None
+    abort: FaultAbort | None = None
 
 
-class Rewrite(Filled, frozen=True, kw_only=True):
+class HttpRewrite(NonEmptyView, frozen=True, kw_only=True):
     """Replaces the matched prefix of the path, or the host."""
 
     uri: Value | None = None
     authority: Value | None = None
 
 
-class HttpRule(Strict, frozen=True, kw_only=True):
+class HttpRule(StrictView, frozen=True, kw_only=True):
     """What happens to the requests that one of `match` matches; the first rule that does, counts."""
 
     name: str = ""
@@ -276,12 +276,12 @@ class HttpRule(Strict, frozen=True, kw_only=True):
     route: Annotated[list[WeightedDestination], Meta(min_length=1, max_length=32)] = []
     timeout: Duration | None = None
     retries: Retries | None = None
-    fault: Fault | None = None
-    rewrite: Rewrite | None = None
+    fault: FaultInjection | None = None
+    rewrite: HttpRewrite | None = None
     headers: Headers = Headers()
 
 
-class VirtualService(Strict, frozen=True, kw_only=True):
+class VirtualService(StrictView, frozen=True, kw_only=True):
     """Where the HTTP requests for Services of this namespace go."""
 
     hosts: Annotated[list[Host], Meta(min_length=1, max_length=64)]
@@ -294,26 +294,26 @@ class VirtualService(Strict, frozen=True, kw_only=True):
             raise ValueError("http is required, and a route in each of its rules")
 
 
-class LoadBalancer(Filled, frozen=True, kw_only=True):
+class LoadBalancer(NonEmptyView, frozen=True, kw_only=True):
     """How an endpoint is chosen."""
 
     simple: Literal["LEAST_REQUEST", "ROUND_ROBIN", "RANDOM"] | None = None
 
 
-class ClientTls(Strict, frozen=True, kw_only=True):
+class ClientTls(StrictView, frozen=True, kw_only=True):
     """A DestinationRule's `tls`; by default, sidecars use mutual TLS towards pods with a sidecar."""
 
     mode: Literal["ISTIO_MUTUAL", "DISABLE"]
 
 
-class TrafficPolicy(Strict, frozen=True, kw_only=True):
+class TrafficPolicy(StrictView, frozen=True, kw_only=True):
     """How callers' sidecars connect."""
 
     load_balancer: LoadBalancer | None = None
     tls: ClientTls | None = None
 
 
-class Subset(Strict, frozen=True, kw_only=True):
+class Subset(StrictView, frozen=True, kw_only=True):
     """A DestinationRule's subset: the pods of a Service that match `labels`."""
 
     name: Name
@@ -321,7 +321,7 @@ class Subset(Strict, frozen=True, kw_only=True):
     traffic_policy: TrafficPolicy = TrafficPolicy()
 
 
-class DestinationRule(Strict, frozen=True, kw_only=True):
+class DestinationRule(StrictView, frozen=True, kw_only=True):
     """The subsets of a Service of this namespace, and how sidecars connect to it."""
 
     host: Host
@@ -333,7 +333,7 @@ class DestinationRule(Strict, frozen=True, kw_only=True):
             raise ValueError("two subsets have the same name")
 
 
-SPECS: Final[dict[Kind, type[Strict]]] = {
+SPECS: Final[dict[Kind, type[StrictView]]] = {
     VIRTUAL_SERVICE: VirtualService,
     DESTINATION_RULE: DestinationRule,
     PEER_AUTHENTICATION: PeerAuthentication,
@@ -341,13 +341,13 @@ SPECS: Final[dict[Kind, type[Strict]]] = {
 }
 
 
-class _Stored(View, frozen=True, kw_only=True):
+class _RawIstioObject(View, frozen=True, kw_only=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: Any = None
     status: dict[str, Any] = {}
 
 
-class Config(View, frozen=True, kw_only=True):
+class IstioObject(View, frozen=True, kw_only=True):
     """An object of one of Istio's kinds. If its spec is not served, `problem` says why.
 
     Such an object is stored if it came before the admission policy, or under Istio's definitions.
@@ -365,14 +365,14 @@ class Config(View, frozen=True, kw_only=True):
     @classmethod
     def decode(cls, kind: Kind, raw: bytes) -> Self:
         """Decode an object of Istio's kinds; a spec that is not served becomes its `problem`."""
-        stored = msgspec.json.decode(raw, type=_Stored)
+        stored = msgspec.json.decode(raw, type=_RawIstioObject)
         spec, problem, given = None, "", stored.spec or {}
         try:
             spec = msgspec.convert(given, SPECS[kind])
         except msgspec.ValidationError as error:
             problem = str(error).replace("`$", "`spec")
         try:
-            labels = msgspec.convert(given["selector"], Selector).match_labels
+            labels = msgspec.convert(given["selector"], WorkloadSelector).match_labels
         except (msgspec.ValidationError, KeyError, TypeError):
             labels = {}
         meta, status = stored.metadata, stored.status
@@ -381,7 +381,7 @@ class Config(View, frozen=True, kw_only=True):
         )
 
 
-class Workload(View, frozen=True, kw_only=True):
+class MeshPod(View, frozen=True, kw_only=True):
     """What the mesh needs of a pod. `ports` are the numbers and names of its TCP ports."""
 
     metadata: ObjectMeta
@@ -411,7 +411,7 @@ class Workload(View, frozen=True, kw_only=True):
         return cls(
             metadata=msgspec.structs.replace(pod.metadata, annotations={}),
             node=spec.node_name,
-            account=msgspec.json.decode(raw, type=_PodAccount).spec.service_account_name,
+            account=msgspec.json.decode(raw, type=_PodServiceAccount).spec.service_account_name,
             ended=ended,
             meshed=meshed,
             guarded=meshed and mesh.takes_inbound(pod.metadata.annotations),
@@ -420,24 +420,24 @@ class Workload(View, frozen=True, kw_only=True):
         )
 
     @property
-    def identity(self) -> str:
+    def spiffe_id(self) -> str:
         """Return the SPIFFE id in the pod's certificate."""
         return mesh.spiffe_id(self.metadata.namespace, self.account)
 
-    def has(self, labels: dict[str, str]) -> bool:
+    def has_labels(self, labels: dict[str, str]) -> bool:
         """Tell whether the pod has all these labels."""
         return labels.items() <= self.metadata.labels.items()
 
 
-class _Account(View, frozen=True, kw_only=True):
+class _ServiceAccountSpec(View, frozen=True, kw_only=True):
     service_account_name: str = "default"
 
 
-class _PodAccount(View, frozen=True, kw_only=True):
-    spec: _Account = _Account()
+class _PodServiceAccount(View, frozen=True, kw_only=True):
+    spec: _ServiceAccountSpec = _ServiceAccountSpec()
 
 
-class Settings(View, frozen=True, kw_only=True):
+class MeshConfigMap(View, frozen=True, kw_only=True):
     """The ConfigMap of the mesh."""
 
     metadata: ObjectMeta = ObjectMeta()

@@ -36,17 +36,17 @@ MAX_BACKENDS: Final = 32
 ClusterLink."""
 
 
-def service_of(one: EndpointSlice) -> str:
+def slice_service_key(one: EndpointSlice) -> str:
     """Return `namespace/name` of the Service that an EndpointSlice belongs to."""
     return f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"
 
 
-SLICES: Final = Index(ENDPOINT_SLICE, "service", lambda one: [service_of(one)])
+SLICES: Final = Index(ENDPOINT_SLICE, "service", lambda one: [slice_service_key(one)])
 OFFERED: Final = Index(CLUSTER_LINK, "service", lambda link: {each.key[0] for each in link.offers})
 
 
 @dataclass(frozen=True, slots=True)
-class Merged:
+class MergedService:
     """One Service across linked clusters: its exports by cluster, and their merged ports.
 
     The export that wins conflicts comes first.
@@ -56,42 +56,46 @@ class Merged:
     ports: Sequence[Offer]
 
     @property
-    def affinity_s(self) -> int:
+    def affinity_timeout_s(self) -> int:
         """Return the imported Service's ClientIP affinity timeout in seconds; 0 for none."""
         return self.ports[0].affinity_seconds
 
-    def is_near(self, port: Offer) -> bool:
+    def is_served_locally(self, port: Offer) -> bool:
         """Tell whether a ready pod of this cluster serves the port."""
         return any(o.ready and o.key == port.key for o in self.exports.get(LOCAL, ()))
 
-    def conflict(self) -> NewCondition:
+    def conflict_condition(self) -> NewCondition:
         """Return the Conflict condition for this cluster's ServiceExport."""
         found: dict[str, list[str]] = defaultdict(list)
         winner = next(iter(self.exports.values()))
         for cluster, offers in self.exports.items():
-            if _shape(offers) != _shape(winner):
-                found["PortConflict"].append(f"{cluster} has the ports {_text(offers)}")
-            if (theirs := offers[0].affinity_seconds) != self.affinity_s:
+            if _port_signatures(offers) != _port_signatures(winner):
+                found["PortConflict"].append(f"{cluster} has the ports {_format_ports(offers)}")
+            if (theirs := offers[0].affinity_seconds) != self.affinity_timeout_s:
                 reason = (
-                    "SessionAffinityConfig" if theirs and self.affinity_s else "SessionAffinity"
+                    "SessionAffinityConfig"
+                    if theirs and self.affinity_timeout_s
+                    else "SessionAffinity"
                 )
                 found[f"{reason}Conflict"].append(f"{cluster} has another session affinity")
         if not found:
             return "Conflict", False, "NoConflicts", ""
         what = "; ".join(text for texts in found.values() for text in texts)
-        outcome = f"This cluster's Service takes precedence; the import has {_text(self.ports)}"
+        outcome = (
+            f"This cluster's Service takes precedence; the import has {_format_ports(self.ports)}"
+        )
         return "Conflict", True, ",".join(sorted(found)), f"{what}. {outcome}"
 
 
-def _shape(offers: Iterable[Offer]) -> set[object]:
+def _port_signatures(offers: Iterable[Offer]) -> set[object]:
     return {(each.key, each.name, each.app_protocol) for each in offers}
 
 
-def _text(offers: Sequence[Offer]) -> str:
+def _format_ports(offers: Sequence[Offer]) -> str:
     return ", ".join(f"{each.name} {each.port}/{each.protocol}".strip() for each in offers[:20])
 
 
-def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
+def merge_exports(exports: Mapping[str, Sequence[Offer]]) -> MergedService:
     """Merge one Service's exported ports by cluster, given in order of precedence."""
     ports: dict[object, Offer] = {}
     names: set[str] = set()
@@ -100,24 +104,26 @@ def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
         if fits and offer.key not in ports:
             ports[offer.key] = offer
             names.add(offer.name)
-    return Merged({name: offers for name, offers in exports.items() if offers}, [*ports.values()])
+    return MergedService(
+        {name: offers for name, offers in exports.items() if offers}, [*ports.values()]
+    )
 
 
-def merged(caches: Caches, key: str) -> Merged:
+def find_merged_service(caches: Caches, key: str) -> MergedService:
     """Return the merged exports of the Service `key` from this cluster and its peers.
 
     The result is empty if the Service's namespace does not exist in this cluster.
     """
     namespace, name = split_key(key)
     if not has_namespace(caches, namespace):
-        return merge({})
+        return merge_exports({})
     exports = {LOCAL: [each.offer for each in local_exports(caches, key)]}
     links: Sequence[ClusterLink] = caches[CLUSTER_LINK].by_index(OFFERED.name, key)
     for link in sorted(links, key=lambda each: (each.metadata.creation_timestamp, each.spec.id)):
         exports[link.metadata.name] = [
             o for o in link.offers if o.service == name and o.namespace == namespace
         ]
-    return merge(exports)
+    return merge_exports(exports)
 
 
 def has_namespace(caches: Caches, name: str) -> bool:
@@ -126,7 +132,7 @@ def has_namespace(caches: Caches, name: str) -> bool:
     return namespace is not None and not namespace.metadata.deleting
 
 
-def validity(service: Service | None) -> NewCondition:
+def valid_condition(service: Service | None) -> NewCondition:
     """Return the Valid condition for the ServiceExport of `service` (None if it is missing)."""
     if service is None:
         return "Valid", False, "NoService", "there is no Service of this name"
@@ -157,11 +163,11 @@ def local_exports(caches: Caches, key: str) -> list[Export]:
     Their port numbers in a link's tunnel are not assigned yet.
     """
     service: Service = caches[SERVICE].get(key)
-    if caches[SERVICE_EXPORT].get(key) is None or not validity(service)[1]:
+    if caches[SERVICE_EXPORT].get(key) is None or not valid_condition(service)[1]:
         return []
     found, slices = [], local_slices(caches, key)
     for port in service.spec.ports:
-        backends = tuple(sorted(set(_ready(port, slices))))[:MAX_BACKENDS]
+        backends = tuple(sorted(set(_ready_backends(port, slices))))[:MAX_BACKENDS]
         offer = Offer(
             namespace=service.metadata.namespace,
             service=service.metadata.name,
@@ -169,21 +175,23 @@ def local_exports(caches: Caches, key: str) -> list[Export]:
             protocol=cast(Protocol, port.protocol),
             port=port.port,
             app_protocol=port.app_protocol or "",
-            affinity_seconds=_affinity_s(service),
+            affinity_seconds=_affinity_timeout_s(service),
             ready=bool(backends),
         )
         found.append(Export(offer=offer, backends=backends))
     return found
 
 
-def _affinity_s(service: Service) -> int:
+def _affinity_timeout_s(service: Service) -> int:
     if service.spec.session_affinity != "ClientIP":
         return 0
     config = service.spec.session_affinity_config
     return (config and config.client_ip and config.client_ip.timeout_seconds) or 10800
 
 
-def _ready(port: ServicePort, slices: Iterable[EndpointSlice]) -> Iterator[tuple[str, int]]:
+def _ready_backends(
+    port: ServicePort, slices: Iterable[EndpointSlice]
+) -> Iterator[tuple[str, int]]:
     for one in slices:
         for target in one.ports:
             if (target.name or "", target.protocol) == (port.name, port.protocol):

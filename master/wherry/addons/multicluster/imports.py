@@ -18,11 +18,11 @@ import msgspec
 from wherry.addons.multicluster.clusterset import (
     OFFERED,
     SLICES,
-    Merged,
+    MergedService,
+    find_merged_service,
     local_slices,
-    merged,
-    service_of,
-    validity,
+    slice_service_key,
+    valid_condition,
 )
 from wherry.addons.multicluster.views import (
     SERVICE_EXPORT,
@@ -61,11 +61,11 @@ _MAX_PORTS: Final = 100
 """The most ports in one EndpointSlice."""
 
 
-def concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def affected_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Yield the import or export keys to reconcile when a Service or EndpointSlice changes."""
     for each in filter(None, (old, new)):
         meta = each.metadata
-        key = service_of(each) if isinstance(each, EndpointSlice) else meta.key
+        key = slice_service_key(each) if isinstance(each, EndpointSlice) else meta.key
         if imported := meta.labels.get(IMPORT_LABEL):
             yield f"{meta.namespace}/{imported}"
         if caches[SERVICE_EXPORT].get(key):
@@ -78,13 +78,13 @@ def _all_keys(caches: Caches) -> set[str]:
 
 
 def _link_keys(caches: Caches, old: ClusterLink | None, new: ClusterLink | None) -> Iterable[str]:
-    def seen(link: ClusterLink | None) -> object:
+    def trigger_fields(link: ClusterLink | None) -> object:
         if link is None:
             return None
         exported = [each.offer.key for each in link.status.exports]
         return link.connected, link.status.report, link.offers, link.status.imports, exported
 
-    if seen(old) == seen(new):
+    if trigger_fields(old) == trigger_fields(new):
         return ()
     return _all_keys(caches) | {offer.key[0] for offer in (old.offers if old else ())}
 
@@ -105,8 +105,8 @@ class ImportController:
     sources = (
         Source(SERVICE_EXPORT, own_key),
         Source(SERVICE_IMPORT, own_key),
-        Source(SERVICE, concerned),
-        Source(ENDPOINT_SLICE, concerned),
+        Source(SERVICE, affected_keys),
+        Source(ENDPOINT_SLICE, affected_keys),
         Source(CLUSTER_LINK, _link_keys),
         Source(NAMESPACE, _namespace_keys),
         Source(CLUSTER_ROLE, _owner_keys),
@@ -121,12 +121,14 @@ class ImportController:
         owner = env.caches[CLUSTER_ROLE].get(OWNER)
         if owner is None or not env.current:
             return NOTHING
-        found = merged(env.caches, key)
-        writes = list(_objects(key, found, owner.metadata, env))
-        return Result([*_tell(key, found, env, pending=bool(writes)), *writes])
+        found = find_merged_service(env.caches, key)
+        writes = list(_import_object_actions(key, found, owner.metadata, env))
+        return Result([*_export_status_actions(key, found, env, pending=bool(writes)), *writes])
 
 
-def _tell(key: str, found: Merged, env: Environment, *, pending: bool) -> Iterator[Action]:
+def _export_status_actions(
+    key: str, found: MergedService, env: Environment, *, pending: bool
+) -> Iterator[Action]:
     failure = env.failure if pending else ""
     if (export := env.caches[SERVICE_EXPORT].get(key)) is None:
         if failure:
@@ -137,16 +139,21 @@ def _tell(key: str, found: Merged, env: Environment, *, pending: bool) -> Iterat
     before = find(export.status.conditions, "Ready")
     if pending and not failure and before and before.reason == "Failed":
         failure = before.message  # the driver forgets it in a pass that waits for the caches
-    said = [validity(env.caches[SERVICE].get(key))]
+    said = [valid_condition(env.caches[SERVICE].get(key))]
     if LOCAL in found.exports:
-        said += [_exported(key, found, failure, env.caches), found.conflict()]
+        said += [
+            _export_ready_condition(key, found, failure, env.caches),
+            found.conflict_condition(),
+        ]
     else:
         said.append(("Ready", False, "Failed", said[0][3]))
     if status := changed_conditions(export.metadata, export.status.conditions, said, env.now):
         yield guarded.patch_status(SERVICE_EXPORT, export.metadata, status)
 
 
-def _exported(key: str, found: Merged, failure: str, caches: Caches) -> NewCondition:
+def _export_ready_condition(
+    key: str, found: MergedService, failure: str, caches: Caches
+) -> NewCondition:
     if failure:
         return "Ready", False, "Failed", failure
     for link in caches[CLUSTER_LINK].values():
@@ -160,30 +167,40 @@ def _exported(key: str, found: Merged, failure: str, caches: Caches) -> NewCondi
     return "Ready", True, "Exported", ""
 
 
-def _objects(key: str, found: Merged, owner: ObjectMeta, env: Environment) -> Iterator[Action]:
+def _import_object_actions(
+    key: str, found: MergedService, owner: ObjectMeta, env: Environment
+) -> Iterator[Action]:
     namespace, name = split_key(key)
     derived = derived_name(name)
     service: Service | None = env.caches[SERVICE].get(f"{namespace}/{derived}")
     actual: ServiceImport | None = env.caches[SERVICE_IMPORT].get(key)
     if not found.ports:
-        yield from _withdraw(service, actual, env.now)
+        yield from _withdraw_import(service, actual, env.now)
         return
     spec = _shared_spec(found)
-    if service is None or not _is_owned(service.metadata, owner) or _differs(service, spec, name):
+    if (
+        service is None
+        or not _is_owned(service.metadata, owner)
+        or _service_differs(service, spec, name)
+    ):
         body = {"metadata": {"labels": {IMPORT_LABEL: name}}, "spec": spec}
-        yield _apply(SERVICE, namespace, derived, body, CLUSTER_ROLE, owner)
+        yield _apply_owned_action(SERVICE, namespace, derived, body, CLUSTER_ROLE, owner)
         return
-    far = list(_far(key, found, env.caches))
-    yield from _slices(service, [*far, *_near(key, found, env.caches)], env.caches)
+    far = list(_remote_import_slices(key, found, env.caches))
+    yield from _sync_slice_actions(
+        service, [*far, *_local_import_slices(key, found, env.caches)], env.caches
+    )
     spec |= {"type": "ClusterSetIP", "ips": [service.spec.cluster_ip], "ipFamilies": [IPV4]}
     same = actual is not None and actual.spec == msgspec.convert(spec, ImportSpec)
     if actual is None or not same or not _is_owned(actual.metadata, service.metadata):
-        yield _apply(SERVICE_IMPORT, namespace, name, {"spec": spec}, SERVICE, service.metadata)
+        yield _apply_owned_action(
+            SERVICE_IMPORT, namespace, name, {"spec": spec}, SERVICE, service.metadata
+        )
     elif status := _import_status(actual, found, [cluster for cluster, _, _ in far], env.now):
         yield guarded.patch_status(SERVICE_IMPORT, actual.metadata, status)
 
 
-def _withdraw(
+def _withdraw_import(
     service: Service | None, actual: ServiceImport | None, now: float
 ) -> Iterator[Action]:
     if service is not None and IMPORT_LABEL in service.metadata.labels:
@@ -195,7 +212,7 @@ def _withdraw(
             yield guarded.patch_status(SERVICE_IMPORT, actual.metadata, status)
 
 
-def _shared_spec(found: Merged) -> Json:
+def _shared_spec(found: MergedService) -> Json:
     """Return the ports and session affinity for both the ServiceImport and its Service."""
     ports = [
         {"port": p.port, "protocol": p.protocol, "name": p.name or None}
@@ -203,13 +220,13 @@ def _shared_spec(found: Merged) -> Json:
         for p in found.ports
     ]
     spec: Json = {"ports": null_free(ports), "sessionAffinity": "None"}
-    if found.affinity_s:
+    if found.affinity_timeout_s:
         spec["sessionAffinity"] = "ClientIP"
-        spec["sessionAffinityConfig"] = {"clientIP": {"timeoutSeconds": found.affinity_s}}
+        spec["sessionAffinityConfig"] = {"clientIP": {"timeoutSeconds": found.affinity_timeout_s}}
     return spec
 
 
-def _differs(service: Service, spec: Json, name: str) -> bool:
+def _service_differs(service: Service, spec: Json, name: str) -> bool:
     desired, actual = msgspec.convert(spec, ImportSpec), service.spec
     ports = {msgspec.structs.replace(each, target_port=None) for each in actual.ports}
     return (
@@ -223,7 +240,9 @@ def _is_owned(meta: ObjectMeta, owner: ObjectMeta) -> bool:
     return any(ref.uid == owner.uid for ref in meta.owner_references)
 
 
-def _apply(kind: Kind, namespace: str, name: str, body: Json, by: Kind, owner: ObjectMeta) -> Apply:
+def _apply_owned_action(
+    kind: Kind, namespace: str, name: str, body: Json, by: Kind, owner: ObjectMeta
+) -> Apply:
     ref = {"apiVersion": by.api_version, "kind": by.kind, "name": owner.name, "uid": owner.uid}
     meta = {"name": name, "namespace": namespace, "ownerReferences": [ref]}
     head = {"apiVersion": kind.api_version, "kind": kind.kind}
@@ -235,7 +254,7 @@ _Slice = tuple[str, str, Json]
 and endpoints."""
 
 
-def _near(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
+def _local_import_slices(key: str, found: MergedService, caches: Caches) -> Iterator[_Slice]:
     """Yield copies of the locally exported Service's EndpointSlices, for its import.
 
     Unready endpoints are copied too: terminating pods serve while no other cluster does.
@@ -246,8 +265,8 @@ def _near(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
         yield LOCAL, one.metadata.name, body
 
 
-def _far(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
-    names = {port.key: port.name for port in found.ports if not found.is_near(port)}
+def _remote_import_slices(key: str, found: MergedService, caches: Caches) -> Iterator[_Slice]:
+    names = {port.key: port.name for port in found.ports if not found.is_served_locally(port)}
     for cluster in found.exports:
         link: ClusterLink | None = caches[CLUSTER_LINK].get(cluster)
         if link is None or not link.connected:
@@ -262,7 +281,9 @@ def _far(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
             yield cluster, str(at), {"ports": ports[at : at + _MAX_PORTS], "endpoints": endpoints}
 
 
-def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Iterator[Action]:
+def _sync_slice_actions(
+    service: Service, wanted: Sequence[_Slice], caches: Caches
+) -> Iterator[Action]:
     """Yield the actions that make the imported Service's EndpointSlices equal `wanted`.
 
     Writes come before deletions, so that the Service is never without endpoints in between.
@@ -281,14 +302,14 @@ def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Itera
                 _MANAGED_BY: MANAGER,
             }
             whole = body | {"metadata": {"labels": labels}, "addressType": IPV4}
-            yield _apply(ENDPOINT_SLICE, meta.namespace, name, whole, SERVICE, meta)
+            yield _apply_owned_action(ENDPOINT_SLICE, meta.namespace, name, whole, SERVICE, meta)
     for name, one in actual.items():
         if one.metadata.labels.get(_MANAGED_BY) == MANAGER:
             yield Delete(ENDPOINT_SLICE, meta.namespace, name, one.metadata.uid)
 
 
-def _import_status(actual: ServiceImport, found: Merged, far: list[str], now: float) -> Json:
-    near = [LOCAL] if any(map(found.is_near, found.ports)) else []
+def _import_status(actual: ServiceImport, found: MergedService, far: list[str], now: float) -> Json:
+    near = [LOCAL] if any(map(found.is_served_locally, found.ports)) else []
     serving = dict.fromkeys(near + far)
     said: NewCondition = ("Ready", True, "Ready", f"connections go to: {', '.join(serving)}")
     if not serving:

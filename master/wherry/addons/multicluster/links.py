@@ -20,12 +20,12 @@ from msgspec.structs import replace
 from wherry.addons.multicluster.clusterset import (
     OFFERED,
     SLICES,
-    Merged,
+    MergedService,
+    find_merged_service,
     has_namespace,
     local_exports,
-    merged,
 )
-from wherry.addons.multicluster.imports import concerned
+from wherry.addons.multicluster.imports import affected_keys
 from wherry.addons.multicluster.views import SERVICE_EXPORT, NewCondition, changed_conditions
 from wherry.api import Json, conditions, kinds
 from wherry.api.objects import Node
@@ -52,7 +52,7 @@ from wherry.control.framework import (
     Patch,
     Result,
     Source,
-    nobody,
+    no_keys,
     split_key,
 )
 
@@ -64,7 +64,9 @@ _ALL: Final = ("links",)
 ports."""
 
 
-def allocate(keys: Iterable[K], before: Mapping[K, int], most: int = len(_PORTS)) -> dict[K, int]:
+def allocate_link_ports(
+    keys: Iterable[K], before: Mapping[K, int], most: int = len(_PORTS)
+) -> dict[K, int]:
     """Assign a port number to each of up to `most` `keys`, keeping those in `before`.
 
     A new key's port follows from its hash.
@@ -83,24 +85,26 @@ def allocate(keys: Iterable[K], before: Mapping[K, int], most: int = len(_PORTS)
     return found
 
 
-def is_ready(node: Node) -> bool:
+def is_node_ready(node: Node) -> bool:
     """Tell whether the node's condition Ready is True."""
     ready = conditions.find(node.status.conditions, "Ready")
     return ready is not None and ready.status == "True"
 
 
-def choose(link: ClusterLink, nodes: Iterable[Node], now: float, *, silent: bool) -> Gateway:
+def choose_gateway(
+    link: ClusterLink, nodes: Iterable[Node], now: float, *, silent: bool
+) -> Gateway:
     """Choose a ClusterLink's gateway node; `silent` says the current one missed its heartbeats.
 
     A gateway that sends heartbeats stays, even on a node that is NotReady.
     """
     present, allowed = link.status.gateway, link.spec.gateways
     known = {n.metadata.name: n for n in nodes if not allowed or n.metadata.name in allowed}
-    if _is_expired(link, now):
+    if _is_invitation_expired(link, now):
         return Gateway(term=present.term)
     if present.node in known and not silent:
         return present
-    ready = [name for name, node in known.items() if is_ready(node)]
+    ready = [name for name, node in known.items() if is_node_ready(node)]
     if not ready:
         return Gateway(term=present.term)
     # The date, so that the term still grows after the store was restored from a backup.
@@ -108,16 +112,16 @@ def choose(link: ClusterLink, nodes: Iterable[Node], now: float, *, silent: bool
     return Gateway(node=min(ready, key=lambda name: (name <= present.node, name)), term=term)
 
 
-def _is_expired(link: ClusterLink, now: float) -> bool:
+def _is_invitation_expired(link: ClusterLink, now: float) -> bool:
     return link.spec.invitation is not None and parse_time(link.spec.invitation.expires) <= now
 
 
-def _always(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+def _all_link_keys(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     return _ALL
 
 
-def _if_concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return _ALL if any(concerned(caches, old, new)) else ()
+def _link_keys_if_affected(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return _ALL if any(affected_keys(caches, old, new)) else ()
 
 
 class LinkController:
@@ -126,13 +130,13 @@ class LinkController:
     name = "multicluster-links"
     indices = (SLICES, OFFERED)
     sources = (
-        Source(CLUSTER_LINK, _always),
-        Source(SERVICE_EXPORT, _always),
-        Source(kinds.NAMESPACE, _always),
-        Source(kinds.SERVICE, _if_concerned),
-        Source(kinds.ENDPOINT_SLICE, _if_concerned),
-        Source(kinds.NODE, nobody),
-        Source(kinds.LEASE, nobody),
+        Source(CLUSTER_LINK, _all_link_keys),
+        Source(SERVICE_EXPORT, _all_link_keys),
+        Source(kinds.NAMESPACE, _all_link_keys),
+        Source(kinds.SERVICE, _link_keys_if_affected),
+        Source(kinds.ENDPOINT_SLICE, _link_keys_if_affected),
+        Source(kinds.NODE, no_keys),
+        Source(kinds.LEASE, no_keys),
     )
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
@@ -148,27 +152,29 @@ class LinkController:
         links = sorted(caches[CLUSTER_LINK].values(), key=lambda each: each.metadata.name)
         lease = caches[kinds.LEASE].get(f"{NAMESPACE}/{NAME}")
         beats = lease.metadata.annotations if lease else {}
-        silent = self._silent(links, beats)
+        silent = self._find_silent_gateways(links, beats)
         keys = sorted(each.metadata.key for each in caches[SERVICE_EXPORT].values())
         exports = [each for key in keys for each in local_exports(caches, key)]
-        imports = _imports(links, caches)
+        imports = _imports_by_link(links, caches)
         actions: list[Action] = []
         for link in links:
-            gateway = choose(
+            gateway = choose_gateway(
                 link, caches[kinds.NODE].values(), env.now, silent=silent[link.spec.id]
             )
             status = {
                 "gateway": gateway,
-                "exports": _exports(link, exports),
+                "exports": _link_exports(link, exports),
                 "imports": imports[link.spec.id],
             }
-            actions += _writes(link, status, env)
+            actions += _link_update_actions(link, status, env)
         if lease and (gone := beats.keys() - silent.keys()):
             body = {"metadata": {"annotations": dict.fromkeys(gone)}}
             actions.append(Patch(kinds.LEASE, NAMESPACE, NAME, body))
         return Result(actions, again_s=2.0 if links else None).paced(len(exports))
 
-    def _silent(self, links: Sequence[ClusterLink], beats: Mapping[str, str]) -> dict[str, bool]:
+    def _find_silent_gateways(
+        self, links: Sequence[ClusterLink], beats: Mapping[str, str]
+    ) -> dict[str, bool]:
         now_s, before = self._monotonic(), self._heard
         self._heard = {}
         for link in links:
@@ -178,9 +184,9 @@ class LinkController:
         return {id_: now_s - since_s > SILENCE_S for id_, (_, since_s) in self._heard.items()}
 
 
-def _exports(link: ClusterLink, exports: Sequence[Export]) -> tuple[Export, ...]:
+def _link_exports(link: ClusterLink, exports: Sequence[Export]) -> tuple[Export, ...]:
     before = {each.offer.key: each.offer.link_port for each in link.status.exports}
-    ports = allocate((each.offer.key for each in exports), before, MAX_OFFERS)
+    ports = allocate_link_ports((each.offer.key for each in exports), before, MAX_OFFERS)
     return tuple(
         replace(each, offer=replace(each.offer, link_port=ports[each.offer.key]))
         for each in exports
@@ -188,28 +194,28 @@ def _exports(link: ClusterLink, exports: Sequence[Export]) -> tuple[Export, ...]
     )
 
 
-def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Import, ...]]:
+def _imports_by_link(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Import, ...]]:
     """Return each ClusterLink's `status.imports`, by link id.
 
     They are the ports for which the peer has ready pods, and which a ServiceImport here includes.
     """
 
     @cache
-    def service(key: str) -> tuple[Merged, dict[PortKey, bool]]:
-        found = merged(caches, key)
-        return found, {port.key: found.is_near(port) for port in found.ports}
+    def merged_with_locality(key: str) -> tuple[MergedService, dict[PortKey, bool]]:
+        found = find_merged_service(caches, key)
+        return found, {port.key: found.is_served_locally(port) for port in found.ports}
 
     offers = {
         (link.spec.id, offer.key): offer
         for link in links
         for offer in link.offers
-        if offer.ready and offer.key in service(offer.key[0])[1]
+        if offer.ready and offer.key in merged_with_locality(offer.key[0])[1]
     }
     before = {(k.spec.id, each.key): each.gateway_port for k in links for each in k.status.imports}
-    ports = allocate(offers, before)
+    ports = allocate_link_ports(offers, before)
     found: dict[str, list[Import]] = {link.spec.id: [] for link in links}
     for (id_, key), gateway_port in sorted(ports.items()):
-        offer, (whole, near) = offers[id_, key], service(key[0])
+        offer, (whole, near) = offers[id_, key], merged_with_locality(key[0])
         derived = caches[kinds.SERVICE].get(f"{offer.namespace}/{derived_name(offer.service)}")
         found[id_].append(
             Import(
@@ -218,14 +224,16 @@ def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Im
                 port=offer.port,
                 link_port=offer.link_port,
                 gateway_port=gateway_port,
-                address=None if near[key] or derived is None else _ipv4(derived.spec.cluster_ip),
-                sticky=bool(whole.affinity_s),
+                address=None
+                if near[key] or derived is None
+                else _ipv4_or_none(derived.spec.cluster_ip),
+                sticky=bool(whole.affinity_timeout_s),
             )
         )
     return {id_: tuple(each) for id_, each in found.items()}
 
 
-def _ipv4(text: str) -> str | None:
+def _ipv4_or_none(text: str) -> str | None:
     """Return the cluster IP `text` if it is IPv4, else None.
 
     A user's headless Service may have taken the name of an import's Service.
@@ -233,24 +241,24 @@ def _ipv4(text: str) -> str | None:
     return text if text.count(".") == 3 and ":" not in text else None
 
 
-def _writes(link: ClusterLink, status: Json, env: Environment) -> Iterator[Action]:
+def _link_update_actions(link: ClusterLink, status: Json, env: Environment) -> Iterator[Action]:
     meta, report = link.metadata, link.status.report
-    if link.spec.invitation and report.claimed_key and not _is_expired(link, env.now):
+    if link.spec.invitation and report.claimed_key and not _is_invitation_expired(link, env.now):
         spec = {"peerPublicKey": report.claimed_key, "invitation": None}
         yield guarded.patch(CLUSTER_LINK, meta, {"spec": spec})
         return
     changed = {name: new for name, new in status.items() if new != getattr(link.status, name)}
     after = replace(link, status=replace(link.status, **changed))
-    said = [_connected(after, env.now), _imported(after, env.caches)]
+    said = [_connected_condition(after, env.now), _imported_condition(after, env.caches)]
     body = msgspec.to_builtins(changed)
     body |= changed_conditions(meta, link.status.conditions, said, env.now)
     if body:
         yield Patch(CLUSTER_LINK, "", meta.name, {"status": body}, "status", uid=meta.uid)
 
 
-def _connected(link: ClusterLink, now: float) -> NewCondition:
+def _connected_condition(link: ClusterLink, now: float) -> NewCondition:
     report, name = link.status.report, link.metadata.name
-    if _is_expired(link, now):
+    if _is_invitation_expired(link, now):
         reason, message = "TokenExpired", f"unlink {name}, and link again for a new token"
     elif not link.status.gateway.node:
         among = f" among {', '.join(link.spec.gateways)}" if link.spec.gateways else ""
@@ -277,7 +285,7 @@ def _connected(link: ClusterLink, now: float) -> NewCondition:
     return "Connected", False, reason, message
 
 
-def _imported(link: ClusterLink, caches: Caches) -> NewCondition:
+def _imported_condition(link: ClusterLink, caches: Caches) -> NewCondition:
     keys = {offer.key[0] for offer in link.offers}
     if lacking := sorted(key for key in keys if not has_namespace(caches, split_key(key)[0])):
         names = ", ".join(lacking[:10]) + (", ..." if lacking[10:] else "")

@@ -17,7 +17,7 @@ MOST_ENDPOINTS: Final = 8
 _PREFIX: Final = "wherry-link-1."
 
 
-class Token(msgspec.Struct, frozen=True, array_like=True):
+class InvitationToken(msgspec.Struct, frozen=True, array_like=True):
     """An invitation to link two clusters.
 
     `public_key` is the inviting cluster's WireGuard key, and `expires` is in epoch seconds.
@@ -42,7 +42,7 @@ def _checksum(data: bytes) -> bytes:
     return zlib.crc32(data).to_bytes(4)
 
 
-def parse(text: str) -> Token:
+def parse(text: str) -> InvitationToken:
     """Parse a token of `wherry cluster link`, even if a terminal or mail broke it into lines.
 
     Raises:
@@ -56,7 +56,7 @@ def parse(text: str) -> Token:
     try:
         data = base64.urlsafe_b64decode(text.removeprefix(_PREFIX) + "==")
         if data[:4] == _checksum(data[4:]):
-            return msgspec.msgpack.decode(data[4:], type=Token)
+            return msgspec.msgpack.decode(data[4:], type=InvitationToken)
     except (ValueError, msgspec.DecodeError):
         pass
     raise ConfigError("the token is damaged or incomplete: copy it again")

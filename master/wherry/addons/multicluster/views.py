@@ -16,7 +16,7 @@ NewCondition = tuple[str, bool, str, str]
 """A condition's type, status, reason and message."""
 
 
-class Cluster(View, frozen=True, kw_only=True):
+class ClusterStatus(View, frozen=True, kw_only=True):
     """Entry of a ServiceImport's `.status.clusters`."""
 
     cluster: str = ""
@@ -26,7 +26,7 @@ class Status(View, frozen=True, kw_only=True):
     """The `status` of a ServiceExport or a ServiceImport."""
 
     conditions: tuple[Condition, ...] = ()
-    clusters: tuple[Cluster, ...] = ()
+    clusters: tuple[ClusterStatus, ...] = ()
 
 
 class ServiceExport(View, frozen=True, kw_only=True):

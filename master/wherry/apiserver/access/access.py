@@ -1,4 +1,4 @@
-"""`Access`, the `Gate` that authenticates and authorizes REST and gRPC requests."""
+"""`AccessGate`, the `AuthGate` that authenticates and authorizes REST and gRPC requests."""
 
 import asyncio
 import logging
@@ -7,18 +7,20 @@ from typing import Any, Final
 
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.authenticator import Authenticator
-from wherry.apiserver.access.authentication.certified import Certified
+from wherry.apiserver.access.authentication.certified import CertificateUser
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.gate import AuthorizationDecision
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.pki.node import MASTERS
 
 log = logging.getLogger(__name__)
-_PENDING: Final = Decision(allowed=False, reason="the roles are not loaded yet", pending=True)
+_PENDING: Final = AuthorizationDecision(
+    allowed=False, reason="the roles are not loaded yet", pending=True
+)
 
 
-class Access:
-    """The API server's `Gate`: authenticates and authorizes requests.
+class AccessGate:
+    """The API server's `AuthGate`: authenticates and authorizes requests.
 
     Args:
         authenticator: Finds the user of a client certificate or bearer token.
@@ -47,7 +49,7 @@ class Access:
             for task in self._tasks:
                 group.create_task(task())
 
-    def checks(self) -> dict[str, str]:
+    def readiness_checks(self) -> dict[str, str]:
         return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
@@ -58,26 +60,28 @@ class Access:
         try:
             return await self._authenticator.authenticate(certificate, token)
         except UnauthorizedError as error:
-            raise _refused(error) from error
+            raise _log_unauthorized(error) from error
 
-    def certified(self, certificate: bytes) -> Certified | None:
+    def certificate_user(self, certificate: bytes) -> CertificateUser | None:
         try:
-            return self._authenticator.certified(certificate)
+            return self._authenticator.certificate_user(certificate)
         except UnauthorizedError as error:
-            raise _refused(error) from error
+            raise _log_unauthorized(error) from error
 
-    async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
-        return await self._authenticator.review(token, audiences)
+    async def review_token(
+        self, token: str, audiences: Sequence[str]
+    ) -> tuple[User, tuple[str, ...]]:
+        return await self._authenticator.review_token(token, audiences)
 
-    def decide(self, user: User, attributes: Attributes) -> Decision:
+    def authorize(self, user: User, attributes: RequestAttributes) -> AuthorizationDecision:
         if not self._ready() and MASTERS not in user.groups:
             return _PENDING
-        return self._authorizer.decide(user, attributes)
+        return self._authorizer.authorize(user, attributes)
 
-    def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
-        return self._authorizer.rules(user, namespace)
+    def rules_for_user(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
+        return self._authorizer.rules_for_user(user, namespace)
 
 
-def _refused(error: UnauthorizedError) -> UnauthorizedError:
+def _log_unauthorized(error: UnauthorizedError) -> UnauthorizedError:
     log.info("unable to authenticate the request: %s", error)
     return UnauthorizedError("Unauthorized")

@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.pki.node import NODE_PREFIX, NODES
 
 _AUTHN: Final = "authentication.k8s.io"
@@ -27,9 +27,9 @@ _NODE_NAME: Final = "authentication.kubernetes.io/node-name"
 _STREAMS: Final = ("attach", "exec", "portforward")
 
 
-def ways(
-    client: User, wanted: User, identity: Sequence[Attributes], asked: Attributes
-) -> Iterator[tuple[User, list[Attributes]]]:
+def impersonation_modes(
+    client: User, wanted: User, identity: Sequence[RequestAttributes], asked: RequestAttributes
+) -> Iterator[tuple[User, list[RequestAttributes]]]:
     """Yield (impersonated user, required permissions) for each impersonation mode that applies.
 
     Args:
@@ -45,21 +45,23 @@ def ways(
         agent = User(wanted.name, (NODES, *wanted.groups))
         nodes = replace(name, resource="nodes", name=node)
         if list(client.extra.get(_NODE_NAME, ())) == [node]:
-            yield agent, _needed("associated-node", [replace(nodes, name="*")], asked)
-        yield agent, _needed("arbitrary-node", [nodes], asked)
+            yield agent, _required_permissions("associated-node", [replace(nodes, name="*")], asked)
+        yield agent, _required_permissions("arbitrary-node", [nodes], asked)
     elif name.resource == "serviceaccounts":
         if not more:
-            yield wanted, _needed("serviceaccount", identity, asked)
-    elif not node and "system:masters" not in wanted.groups and all(map(_is_proper, more)):
-        yield wanted, _needed("user-info", identity, asked)
+            yield wanted, _required_permissions("serviceaccount", identity, asked)
+    elif not node and "system:masters" not in wanted.groups and all(map(_is_valid_header, more)):
+        yield wanted, _required_permissions("user-info", identity, asked)
 
 
-def _is_proper(header: Attributes) -> bool:
+def _is_valid_header(header: RequestAttributes) -> bool:
     """Tell whether an Impersonate-* header is valid: not empty, and an extra key has a domain."""
     return bool(header.name) and (header.resource != "userextras" or "/" in header.subresource)
 
 
-def _needed(mode: str, identity: Sequence[Attributes], asked: Attributes) -> list[Attributes]:
+def _required_permissions(
+    mode: str, identity: Sequence[RequestAttributes], asked: RequestAttributes
+) -> list[RequestAttributes]:
     # A WebSocket begins with GET, and the right to read must not give a shell.
     verbs = (asked.verb, "create") if asked.subresource in _STREAMS else (asked.verb,)
     return [

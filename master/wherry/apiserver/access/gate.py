@@ -29,9 +29,9 @@ from wherry.api.errors import (
     ServiceUnavailableError,
 )
 from wherry.api.selectors import parse_fields
-from wherry.apiserver.access.authentication.certified import Certified
-from wherry.apiserver.access.constrained import ways
-from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
+from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.constrained import impersonation_modes
+from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 
 PROTOCOL_TOKEN: Final = "base64url.bearer.authorization.k8s.io."  # noqa: S105 - a prefix
 """The prefix of the subprotocol that carries a bearer token: browsers cannot set headers on a
@@ -43,7 +43,7 @@ _AUTHENTICATED = "system:authenticated"
 _AUTHN_GROUP = "authentication.k8s.io"
 
 
-class Decision(msgspec.Struct, frozen=True):
+class AuthorizationDecision(msgspec.Struct, frozen=True):
     """An authorization result. `reason` is for the user; `pending` means the server is starting."""
 
     allowed: bool
@@ -51,11 +51,11 @@ class Decision(msgspec.Struct, frozen=True):
     pending: bool = False
 
 
-ALLOWED: Final = Decision(allowed=True)
-NO_OPINION: Final = Decision(allowed=False)
+ALLOWED: Final = AuthorizationDecision(allowed=True)
+NO_OPINION: Final = AuthorizationDecision(allowed=False)
 
 
-class Gate(Protocol):
+class AuthGate(Protocol):
     """The authentication and authorization interface that the REST and gRPC listeners call."""
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
@@ -69,7 +69,7 @@ class Gate(Protocol):
         """
         ...
 
-    def certified(self, certificate: bytes) -> Certified | None:
+    def certificate_user(self, certificate: bytes) -> CertificateUser | None:
         """Return a client certificate's user and cache deadline; None if it names no user.
 
         Raises:
@@ -77,7 +77,9 @@ class Gate(Protocol):
         """
         ...
 
-    async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
+    async def review_token(
+        self, token: str, audiences: Sequence[str]
+    ) -> tuple[User, tuple[str, ...]]:
         """Answer a TokenReview: return the token's user and the `audiences` it is valid for.
 
         Empty `audiences` stand for the audiences of this cluster's API servers.
@@ -87,15 +89,15 @@ class Gate(Protocol):
         """
         ...
 
-    def checks(self) -> dict[str, str]:
+    def readiness_checks(self) -> dict[str, str]:
         """Return the failure of each readiness check by name, "" if the check passes."""
         ...
 
-    def decide(self, user: User, attributes: Attributes) -> Decision:
+    def authorize(self, user: User, attributes: RequestAttributes) -> AuthorizationDecision:
         """Decide whether `user` may make the request."""
         ...
 
-    def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
+    def rules_for_user(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
         """Return the rules of `user` in a namespace, as SelfSubjectRulesReview lists them.
 
         Returns:
@@ -104,43 +106,45 @@ class Gate(Protocol):
         ...
 
 
-def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
+def require_authorized(gate: AuthGate, user: User, attributes: RequestAttributes) -> None:
     """Raise unless `user` may make the request.
 
     Raises:
         ForbiddenError: the request is not allowed; the message is kube-apiserver's.
         ServiceUnavailableError: the roles are not loaded yet; clients retry or ask another server.
     """
-    decision = gate.decide(user, attributes)
+    decision = gate.authorize(user, attributes)
     if decision.allowed:
         return
     if decision.pending:
         raise ServiceUnavailableError(decision.reason, retry_after_s=1)
-    raise forbidden(user, attributes, decision.reason)
+    raise forbidden_error(user, attributes, decision.reason)
 
 
-def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]], asked: Attributes) -> User:
+def effective_user(
+    gate: AuthGate, user: User, headers: Iterable[tuple[str, str]], asked: RequestAttributes
+) -> User:
     """Return the user that the Impersonate-* headers name, or `user` if there are none.
 
     Raises:
         BadRequestError: the headers name groups, a uid or extra fields, but no user.
         ForbiddenError: `user` may not impersonate that identity.
     """
-    wanted = impersonation(headers)
+    wanted = parse_impersonation(headers)
     if wanted is None:
         return user
     try:
         for attributes in wanted.needed:
-            authorize(gate, user, attributes)
+            require_authorized(gate, user, attributes)
     except ForbiddenError:
-        for acts_as, needed in ways(user, wanted.user, wanted.needed, asked):
-            if all(gate.decide(user, attributes).allowed for attributes in needed):
+        for acts_as, needed in impersonation_modes(user, wanted.user, wanted.needed, asked):
+            if all(gate.authorize(user, attributes).allowed for attributes in needed):
                 return acts_as
         raise
     return wanted.user
 
 
-def selected(attributes: Attributes, fields: str) -> Attributes:
+def with_field_selector(attributes: RequestAttributes, fields: str) -> RequestAttributes:
     """Add the field selector `fields` to the attributes of a list, watch or deletecollection.
 
     Other requests ignore selectors. A list with `metadata.name=web` is authorized as a request for
@@ -153,11 +157,15 @@ def selected(attributes: Attributes, fields: str) -> Attributes:
         or attributes.verb not in ("list", "watch", "deletecollection")
     ):
         return attributes
-    name = "" if attributes.verb == "deletecollection" else required_value(fields, "metadata.name")
+    name = (
+        ""
+        if attributes.verb == "deletecollection"
+        else required_field_value(fields, "metadata.name")
+    )
     return msgspec.structs.replace(attributes, name=name, fields=fields)
 
 
-def required_value(fields: str, path: str) -> str:
+def required_field_value(fields: str, path: str) -> str:
     """Return the value that a field selector requires at `path`, "" if it requires none."""
     try:
         terms = parse_fields(fields).terms
@@ -166,7 +174,7 @@ def required_value(fields: str, path: str) -> str:
     return next((term.value for term in terms if term.path == path and not term.negate), "")
 
 
-def forbidden(user: User, attributes: Attributes, reason: str = "") -> ForbiddenError:
+def forbidden_error(user: User, attributes: RequestAttributes, reason: str = "") -> ForbiddenError:
     """Return the 403 for a user and a request, in kube-apiserver's words."""
     tail = f": {reason}" if reason else ""
     who = f'User "{user.name}" cannot {attributes.verb}'
@@ -190,7 +198,7 @@ def forbidden(user: User, attributes: Attributes, reason: str = "") -> Forbidden
     )
 
 
-def bearer(header: str) -> str:
+def parse_bearer_token(header: str) -> str:
     """Return the token of an Authorization header, "" where there is none.
 
     The header is split at single spaces, and text after the token is ignored. A scheme other than
@@ -200,7 +208,7 @@ def bearer(header: str) -> str:
     return token if scheme.lower() == "bearer" else ""
 
 
-def websocket_bearer(protocols: str) -> str:
+def websocket_bearer_token(protocols: str) -> str:
     """Return the bearer token in a Sec-WebSocket-Protocol header, "" if there is none.
 
     A browser can send no other header with a WebSocket. The token is ignored if it is the only
@@ -224,22 +232,22 @@ class Impersonation:
     """The user that a client asks to act as, and the permissions that the client needs for it."""
 
     user: User
-    needed: Sequence[Attributes]
+    needed: Sequence[RequestAttributes]
 
 
-def impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | None:
+def parse_impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | None:
     """Parse the Impersonate-* headers (names in lower case); None if there are none.
 
     Raises:
         BadRequestError: the headers name groups, a uid or extra fields, but no user.
     """
     asked = [(name, value) for name, value in headers if name.startswith(PREFIX)]
-    return _impersonation(tuple(asked)) if asked else None
+    return _build_impersonation(tuple(asked)) if asked else None
 
 
 @lru_cache(maxsize=64)  # each controller sends the same header with every write
-def _impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
-    name, uid = _last(asked, "user"), _last(asked, "uid")
+def _build_impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
+    name, uid = _last_header_value(asked, "user"), _last_header_value(asked, "uid")
     groups = [value for key, value in asked if key == f"{PREFIX}group"]
     extra: dict[str, list[str]] = {}
     for key, value in asked:
@@ -247,23 +255,25 @@ def _impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
             extra.setdefault(unquote(key.removeprefix(_EXTRA)), []).append(value)
     if not name:
         raise BadRequestError("requested impersonation without impersonating a user")
-    needed = [_of_user(name)]
-    needed += [Attributes("impersonate", version="v1", resource="groups", name=g) for g in groups]
+    needed = [_impersonate_user_attributes(name)]
     needed += [
-        Attributes("impersonate", _AUTHN_GROUP, "v1", "userextras", key, name=value)
+        RequestAttributes("impersonate", version="v1", resource="groups", name=g) for g in groups
+    ]
+    needed += [
+        RequestAttributes("impersonate", _AUTHN_GROUP, "v1", "userextras", key, name=value)
         for key, values in extra.items()
         for value in values
     ]
     if uid:
-        needed.append(Attributes("impersonate", _AUTHN_GROUP, "v1", "uids", name=uid))
-    return Impersonation(User(name, _groups(name, groups), uid, extra), needed)
+        needed.append(RequestAttributes("impersonate", _AUTHN_GROUP, "v1", "uids", name=uid))
+    return Impersonation(User(name, _impersonated_groups(name, groups), uid, extra), needed)
 
 
-def _last(asked: Sequence[tuple[str, str]], what: str) -> str:
+def _last_header_value(asked: Sequence[tuple[str, str]], what: str) -> str:
     return next((value for name, value in reversed(asked) if name == PREFIX + what), "")
 
 
-def _account(name: str) -> tuple[str, str] | None:
+def _parse_service_account(name: str) -> tuple[str, str] | None:
     """Parse `system:serviceaccount:NAMESPACE:NAME` into (namespace, name); None for other users."""
     namespace, colon, account = name.removeprefix(_ACCOUNT).partition(":")
     if name.startswith(_ACCOUNT) and namespace and colon and account and ":" not in account:
@@ -271,11 +281,11 @@ def _account(name: str) -> tuple[str, str] | None:
     return None
 
 
-def _of_user(name: str) -> Attributes:
-    account = _account(name)
+def _impersonate_user_attributes(name: str) -> RequestAttributes:
+    account = _parse_service_account(name)
     if account is None:
-        return Attributes("impersonate", version="v1", resource="users", name=name)
-    return Attributes(
+        return RequestAttributes("impersonate", version="v1", resource="users", name=name)
+    return RequestAttributes(
         "impersonate",
         version="v1",
         resource="serviceaccounts",
@@ -284,10 +294,10 @@ def _of_user(name: str) -> Attributes:
     )
 
 
-def _groups(name: str, asked: Sequence[str]) -> tuple[str, ...]:
+def _impersonated_groups(name: str, asked: Sequence[str]) -> tuple[str, ...]:
     if name == ANONYMOUS.name or ANONYMOUS.groups[0] in asked:
         return tuple(dict.fromkeys((*asked, *ANONYMOUS.groups)))
-    account = _account(name)
+    account = _parse_service_account(name)
     own = asked
     if account is not None and not asked:
         own = ("system:serviceaccounts", f"system:serviceaccounts:{account[0]}")

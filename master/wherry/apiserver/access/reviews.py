@@ -13,22 +13,22 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, Cause, ServiceUnavailableError, UnauthorizedError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authorization.node import node_of
-from wherry.apiserver.access.gate import Gate, selected
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.authorization.node import node_name_of_user
+from wherry.apiserver.access.gate import AuthGate, with_field_selector
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.rules import fields
 
 AUTHORIZATION = "authorization.k8s.io"
 
 
-class Reviews:
+class ReviewHandler:
     """Fills in `.status` of TokenReviews, SubjectAccessReviews and the other review kinds."""
 
-    def __init__(self, gate: Gate, clock: Clock) -> None:
+    def __init__(self, gate: AuthGate, clock: Clock) -> None:
         self._gate = gate
         self._clock = clock
 
-    async def answer(
+    async def answer_review(
         self, kind: str, obj: dict[str, Any], user: User, namespace: str = ""
     ) -> dict[str, Any]:
         """Return the review object with its `status` filled in.
@@ -46,37 +46,39 @@ class Reviews:
         spec = obj.get("spec") or {}
         match kind:
             case "SelfSubjectAccessReview":
-                status = self._access(kind, spec, user, _check_attributes(spec))
+                status = self._access_review_status(kind, spec, user, _check_attributes(spec))
             case "SubjectAccessReview":
-                status = self._access(kind, spec, _subject(spec), _check_subject(spec))
+                status = self._access_review_status(
+                    kind, spec, _user_from_spec(spec), _check_subject(spec)
+                )
             case "LocalSubjectAccessReview":
-                causes = [*_check_subject(spec), *_check_local(spec, namespace)]
-                status = self._access(kind, spec, _subject(spec), causes)
+                causes = [*_check_subject(spec), *_check_local_review(spec, namespace)]
+                status = self._access_review_status(kind, spec, _user_from_spec(spec), causes)
             case "SelfSubjectRulesReview":
-                status = self._rules(user, spec.get("namespace", ""))
+                status = self._rules_review_status(user, spec.get("namespace", ""))
             case "SelfSubjectReview":
                 made = {"creationTimestamp": format_time(self._clock.now())}
                 return {**obj, "metadata": made, "status": {"userInfo": _user_info(user)}}
             case "TokenReview":
-                status = await self._token(spec)
+                status = await self._token_review_status(spec)
             case _:
                 raise BadRequestError(f"{kind} is not a review")
         return {"metadata": {}, **obj, "spec": spec, "status": status}
 
-    def _rules(self, user: User, namespace: str) -> dict[str, Any]:
-        resources, others = self._gate.rules(user, namespace)
+    def _rules_review_status(self, user: User, namespace: str) -> dict[str, Any]:
+        resources, others = self._gate.rules_for_user(user, namespace)
         status = {"resourceRules": list(resources), "nonResourceRules": list(others)}
-        if node_of(user):
+        if node_name_of_user(user):
             why = "node authorizer does not support user rule resolution"
             return {**status, "incomplete": True, "evaluationError": why}
         return {**status, "incomplete": False}
 
-    def _access(
+    def _access_review_status(
         self, kind: str, spec: dict[str, Any], user: User, causes: Sequence[Cause]
     ) -> dict[str, Any]:
         if causes:
             raise refusal.invalid_kind(kind, AUTHORIZATION, "", causes)
-        decision = self._gate.decide(user, _attributes(spec))
+        decision = self._gate.authorize(user, _attributes_from_spec(spec))
         if decision.pending:
             raise ServiceUnavailableError(decision.reason, retry_after_s=1)
         status: dict[str, Any] = {"allowed": decision.allowed}
@@ -84,12 +86,12 @@ class Reviews:
             status["reason"] = decision.reason
         return status
 
-    async def _token(self, spec: dict[str, Any]) -> dict[str, Any]:
+    async def _token_review_status(self, spec: dict[str, Any]) -> dict[str, Any]:
         token, audiences = spec.get("token"), spec.get("audiences") or []
         if not token:
             raise BadRequestError("token is required for TokenReview in authentication")
         try:
-            user, found = await self._gate.review(token, audiences)
+            user, found = await self._gate.review_token(token, audiences)
         except UnauthorizedError as error:
             return {"authenticated": False, "error": error.message, "user": {}}
         status = {"authenticated": True, "user": _user_info(user)}
@@ -100,13 +102,15 @@ _RESOURCE = "resourceAttributes"
 _PATH = "nonResourceAttributes"
 
 
-def _attributes(spec: dict[str, Any]) -> Attributes:
+def _attributes_from_spec(spec: dict[str, Any]) -> RequestAttributes:
     about, path = spec.get(_RESOURCE), spec.get(_PATH, {})
     if about is None:
-        return Attributes(path.get("verb", ""), path=path.get("path", ""))
+        return RequestAttributes(path.get("verb", ""), path=path.get("path", ""))
     fields_of = ("verb", "group", "version", "resource", "subresource", "namespace", "name")
     selector = _field_selector(about.get("fieldSelector", {}))
-    return selected(Attributes(**{name: about.get(name, "") for name in fields_of}), selector)
+    return with_field_selector(
+        RequestAttributes(**{name: about.get(name, "") for name in fields_of}), selector
+    )
 
 
 def _field_selector(selector: dict[str, Any]) -> str:
@@ -144,7 +148,7 @@ def _check_subject(spec: dict[str, Any]) -> list[Cause]:
     return causes
 
 
-def _check_local(spec: dict[str, Any], namespace: str) -> list[Cause]:
+def _check_local_review(spec: dict[str, Any], namespace: str) -> list[Cause]:
     if _RESOURCE in spec and (where := spec[_RESOURCE].get("namespace", "")) != namespace:
         why = "must match metadata.namespace"
         return [fields.invalid(f"spec.{_RESOURCE}.namespace", where, why)]
@@ -153,7 +157,7 @@ def _check_local(spec: dict[str, Any], namespace: str) -> list[Cause]:
     return []
 
 
-def _subject(spec: dict[str, Any]) -> User:
+def _user_from_spec(spec: dict[str, Any]) -> User:
     return User(
         spec.get("user", ""),
         tuple(spec.get("groups", ())),

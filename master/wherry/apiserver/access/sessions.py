@@ -12,7 +12,7 @@ from typing import Any, Final
 from wherry.api import kinds
 from wherry.api.errors import WherryError
 from wherry.api.objects import fence
-from wherry.apiserver.access.authentication.authenticator import Lookup
+from wherry.apiserver.access.authentication.authenticator import ObjectLookup
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -21,13 +21,13 @@ _ACCOUNT: Final = "system:serviceaccount:"
 _CHECK_S: Final = 2.0
 
 
-class Sessions:
+class LongRunningSessions:
     """The tasks that serve long-running requests of ServiceAccounts, by account name and uid."""
 
     def __init__(self) -> None:
         self._tasks: dict[asyncio.Task[Any], tuple[str, str]] = {}
 
-    def enter(self, user: User) -> None:
+    def register_current_task(self, user: User) -> None:
         """Note that the current task, a connection or a gRPC call, serves `user` from now on."""
         task = asyncio.current_task()
         if task is not None and user.name.startswith(_ACCOUNT) and user.uid:
@@ -35,19 +35,23 @@ class Sessions:
                 task.add_done_callback(self._tasks.pop)
             self._tasks[task] = user.name, user.uid
 
-    async def run(self, lookup: Lookup) -> None:
+    async def run(self, lookup: ObjectLookup) -> None:
         """Cancel the tasks whose account is gone, until cancelled."""
         while True:
             await asyncio.sleep(_CHECK_S)
             with suppress(WherryError):  # without a store nothing is known to be gone
-                gone = {each for each in {*self._tasks.values()} if await _is_gone(*each, lookup)}
+                gone = {
+                    each
+                    for each in {*self._tasks.values()}
+                    if await _is_account_deleted(*each, lookup)
+                }
                 for task, account in list(self._tasks.items()):
                     if account in gone:
                         log.info("closing a request of %s: the user was removed", account[0])
                         task.cancel()
 
 
-async def _is_gone(user: str, uid: str, lookup: Lookup) -> bool:
+async def _is_account_deleted(user: str, uid: str, lookup: ObjectLookup) -> bool:
     namespace, _, name = user.removeprefix(_ACCOUNT).partition(":")
     if namespace != fence.USERS:
         found = await lookup.find(BUILT_IN[kinds.NAMESPACE], "", namespace)

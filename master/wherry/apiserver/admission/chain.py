@@ -22,16 +22,16 @@ from wherry.api import Object
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.bodies.patch import copy_json
-from wherry.apiserver.plan import Guard
+from wherry.apiserver.plan import TxnGuard
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.resource import Resource
 
 _CONFIGURATION_GROUP: Final = "admissionregistration.k8s.io"
 
 
-class Operation(StrEnum):
+class AdmissionOperation(StrEnum):
     """The operation of a request, as admission names it.
 
     A binding, an eviction and a token request are a CREATE of the subresource; exec is a CONNECT.
@@ -43,7 +43,7 @@ class Operation(StrEnum):
     CONNECT = "CONNECT"
 
 
-class Attempt(msgspec.Struct):
+class AdmissionAttempt(msgspec.Struct):
     """One admission attempt for a request. A write that loses a race is admitted again.
 
     Attributes:
@@ -61,7 +61,7 @@ class Attempt(msgspec.Struct):
         round: 1 during reinvocation, else 0.
     """
 
-    operation: Operation
+    operation: AdmissionOperation
     request: ApiRequest
     object: Object = msgspec.field(default_factory=dict)
     old: Object | None = None
@@ -69,7 +69,7 @@ class Attempt(msgspec.Struct):
     settle: Callable[[Object], Object] | None = None
     deletion: DeleteOptions | None = None
     memory: dict[Hashable, Any] = msgspec.field(default_factory=dict)
-    guards: list[Guard] = msgspec.field(default_factory=list)
+    guards: list[TxnGuard] = msgspec.field(default_factory=list)
     mutated: bool = False
     round: int = 0
     _outputs: dict[Hashable, Object] = msgspec.field(default_factory=dict)
@@ -79,44 +79,44 @@ class Attempt(msgspec.Struct):
         """The user of the request."""
         return self.request.user
 
-    def forbidden(self, why: str) -> ForbiddenError:
+    def forbidden_error(self, why: str) -> ForbiddenError:
         """Return the error `pods "x" is forbidden: why`."""
         return refusal.forbidden(self.request.resource, self.request.name, why)
 
-    def may_reinvoke(self, mutator: Hashable) -> None:
+    def record_for_reinvocation(self, mutator: Hashable) -> None:
         """Record the object as `mutator` left it, for `reinvocationPolicy: IfNeeded`.
 
         `mutator` identifies the webhook or policy that has just run.
         """
         self._outputs[mutator] = copy_json(self.object)
 
-    def is_due(self, mutator: Hashable) -> bool:
+    def runs_in_this_round(self, mutator: Hashable) -> bool:
         """Tell whether the webhook or policy `mutator` runs in the current round.
 
-        All run in round 0. During reinvocation, one runs only if it called `may_reinvoke` and the
+        All run in round 0. During reinvocation, one runs only if it called `record_for_reinvocation` and the
         object has changed since.
         """
         return not self.round or self._outputs.get(mutator, self.object) != self.object
 
 
-class Plugin:
+class AdmissionPlugin:
     """One admission rule. A subclass overrides `handles`, and `mutate`, `validate` or both."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Tell whether the plugin applies to this operation, kind and subresource.
 
         The chain caches the answer.
         """
         raise NotImplementedError
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Change `attempt.object`, raise a `StatusError`, or add guards; may be called twice."""
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Raise a `StatusError` to refuse the request, or add conditions to `attempt.guards`."""
 
 
-class DynamicPlugin(Plugin):
+class DynamicPlugin(AdmissionPlugin):
     """The base of the webhook and policy plugins, which API objects configure.
 
     The chain skips the plugin while no object of the resource `configured_by` exists.
@@ -124,21 +124,21 @@ class DynamicPlugin(Plugin):
 
     configured_by: ClassVar[Resource]
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to all but admissionregistration.k8s.io, so a broken webhook can be removed."""
         return kind.group != _CONFIGURATION_GROUP
 
 
-class Chain:
+class AdmissionChain:
     """The enabled admission plugins, in the order in which they run."""
 
-    def __init__(self, plugins: Sequence[Plugin]) -> None:
+    def __init__(self, plugins: Sequence[AdmissionPlugin]) -> None:
         self._plugins = tuple(plugins)
-        self._handling = lru_cache(2048)(self._select)
+        self._handling = lru_cache(2048)(self._select_plugins)
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Let each plugin change the object; the first refusal ends the request."""
-        plugins = self._active("mutate", attempt, view)
+        plugins = self._active_plugins("mutate", attempt, view)
         for plugin in plugins:
             await plugin.mutate(attempt, view)
         if attempt.mutated:  # an injected container needs its token and its limits, too
@@ -146,24 +146,26 @@ class Chain:
             for plugin in plugins:
                 await plugin.mutate(attempt, view)
 
-    async def mutate_again(self, attempt: Attempt, view: View) -> None:
+    async def mutate_again(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Run the built-in mutating plugins again after a conflict, but no webhooks or policies."""
         attempt.fresh, attempt.guards = True, []
-        for plugin in self._active("mutate", attempt, view):
+        for plugin in self._active_plugins("mutate", attempt, view):
             if not isinstance(plugin, DynamicPlugin):
                 await plugin.mutate(attempt, view)
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Let each plugin judge the final object; the first refusal ends the request."""
-        for plugin in self._active("validate", attempt, view):
+        for plugin in self._active_plugins("validate", attempt, view):
             await plugin.validate(attempt, view)
 
-    async def admit(self, attempt: Attempt, view: View) -> None:
+    async def admit(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Run the mutating, then the validating plugins, with no object validation in between."""
         await self.mutate(attempt, view)
         await self.validate(attempt, view)
 
-    def _active(self, phase: str, attempt: Attempt, view: View) -> list[Plugin]:
+    def _active_plugins(
+        self, phase: str, attempt: AdmissionAttempt, view: AdmissionView
+    ) -> list[AdmissionPlugin]:
         """Return the plugins that apply to the request in `phase`, "mutate" or "validate"."""
         request = attempt.request
         plugins = self._handling(
@@ -172,13 +174,15 @@ class Chain:
         return [
             plugin
             for plugin in plugins
-            if not isinstance(plugin, DynamicPlugin) or view.known(plugin.configured_by)
+            if not isinstance(plugin, DynamicPlugin) or view.list_cached(plugin.configured_by)
         ]
 
-    def _select(self, phase: str, operation: Operation, kind: Kind, part: str) -> list[Plugin]:
+    def _select_plugins(
+        self, phase: str, operation: AdmissionOperation, kind: Kind, part: str
+    ) -> list[AdmissionPlugin]:
         return [
             plugin
             for plugin in self._plugins
-            if getattr(type(plugin), phase) is not getattr(Plugin, phase)
+            if getattr(type(plugin), phase) is not getattr(AdmissionPlugin, phase)
             and plugin.handles(operation, kind, part)
         ]

@@ -39,7 +39,7 @@ class AdmissionFlags:
         "An AdmissionConfiguration, for PodSecurity, EventRateLimit and ResourceQuota.",
     ] = None
 
-    def config(self) -> AdmissionConfig:
+    def load_config(self) -> AdmissionConfig:
         """Return the `AdmissionConfig` from the flags and the AdmissionConfiguration file.
 
         Raises:
@@ -47,9 +47,9 @@ class AdmissionFlags:
         """
         path = self.admission_control_config_file
         return AdmissionConfig(
-            _names(self.enable_admission_plugins),
-            _names(self.disable_admission_plugins),
-            _configurations(path) if path else {},
+            _parse_plugin_names(self.enable_admission_plugins),
+            _parse_plugin_names(self.disable_admission_plugins),
+            _read_plugin_configurations(path) if path else {},
         )
 
 
@@ -59,19 +59,19 @@ class _PluginEntry(msgspec.Struct, forbid_unknown_fields=True):
     configuration: dict[str, Any] | None = None
 
 
-class _File(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+class _AdmissionConfiguration(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
     api_version: Literal["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"]
     kind: Literal["AdmissionConfiguration"]
     plugins: list[_PluginEntry] | None = None
 
 
-def _names(values: Iterable[str]) -> frozenset[str]:
+def _parse_plugin_names(values: Iterable[str]) -> frozenset[str]:
     return frozenset(name.strip() for value in values for name in value.split(",")) - {""}
 
 
-def _configurations(path: Path) -> dict[str, dict[str, Any]]:
+def _read_plugin_configurations(path: Path) -> dict[str, dict[str, Any]]:
     found: dict[str, dict[str, Any]] = {}
-    for entry in read_config(path, _File).plugins or ():
+    for entry in read_config(path, _AdmissionConfiguration).plugins or ():
         if entry.name in found:
             raise ConfigError(f"{path}: plugin {entry.name!r} is configured twice")
         if entry.configuration is not None:

@@ -5,13 +5,13 @@ from urllib.parse import unquote
 from wherry.api import Object
 from wherry.apiserver.tunnel.proxy.rewrite import backend_path, split_path
 from wherry.apiserver.verbs import ApiRequest
-from wherry.http.message import Query
+from wherry.http.message import QueryParameters
 
 
 def connect_options(request: ApiRequest, target: str) -> Object:
     """Return the PodExecOptions, PodProxyOptions or similar for `target`, a URL path with query."""
     path, _, raw = target.partition("?")
-    query, kind = Query(raw), request.resource.kind
+    query, kind = QueryParameters(raw), request.resource.kind
     options: Object
     match request.subresource:
         case "proxy":

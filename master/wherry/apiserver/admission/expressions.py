@@ -8,30 +8,32 @@ from typing import Any
 import orjson
 
 from wherry.api import Object
-from wherry.apiserver.admission.chain import Attempt
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.verbs import Attributes, User
-from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
-from wherry.kinds.cel.cost import PER_MATCH, Budget
+from wherry.apiserver.admission.chain import AdmissionAttempt
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.verbs import RequestAttributes, User
+from wherry.kinds.cel.admission import CONDITION, Compiler, ExpressionPurpose
+from wherry.kinds.cel.cost import PER_MATCH, CostBudget
 from wherry.kinds.cel.errors import BudgetError, CompileError, ExpressionError
-from wherry.kinds.cel.library.authorizer import Check
-from wherry.kinds.cel.library.function import Opaque
+from wherry.kinds.cel.library.authorizer import AuthorizationCheck
+from wherry.kinds.cel.library.function import OpaqueValue
 from wherry.kinds.cel.program import Activation, Program
 from wherry.kinds.cel.values import encode_json
 
 
-class Expressions:
+class CelExpressions:
     """The CEL expressions of one admission policy or webhook, each compiled at first use."""
 
     def __init__(self, spec: Object) -> None:
         self._spec = spec
-        self._programs: dict[tuple[str, Purpose], Program] = {}
+        self._programs: dict[tuple[str, ExpressionPurpose], Program] = {}
 
     @cached_property
     def _compiler(self) -> Compiler:
         return Compiler(self._spec)
 
-    def evaluate(self, text: str, purpose: Purpose, activation: Activation, budget: Budget) -> Any:
+    def evaluate(
+        self, text: str, purpose: ExpressionPurpose, activation: Activation, budget: CostBudget
+    ) -> Any:
         """Return the value of the CEL expression `text`.
 
         Raises:
@@ -48,13 +50,13 @@ class Expressions:
         except ExpressionError as error:
             raise ExpressionError(f"expression '{text}' resulted in error: {error}") from error
 
-    def matches(self, activation: Activation) -> bool:
+    def match_conditions_hold(self, activation: Activation) -> bool:
         """Tell whether all `matchConditions` are true.
 
         Raises:
             ExpressionError: a condition fails to evaluate, and no other condition is false.
         """
-        budget, errors = Budget(PER_MATCH), []
+        budget, errors = CostBudget(PER_MATCH), []
         for condition in self._spec.get("matchConditions", ()):
             try:
                 text = condition.get("expression", "")
@@ -67,17 +69,19 @@ class Expressions:
         return True
 
 
-def expressions_of(spec: Object) -> Expressions:
-    """Return the `Expressions` of a policy or webhook spec, cached so that CEL compiles once."""
-    return _remembered(orjson.dumps(spec))
+def expressions_for_spec(spec: Object) -> CelExpressions:
+    """Return the `CelExpressions` of a policy or webhook spec, cached so that CEL compiles once."""
+    return _cached_expressions(orjson.dumps(spec))
 
 
 @lru_cache(maxsize=512)
-def _remembered(spec: bytes) -> Expressions:
-    return Expressions(orjson.loads(spec))
+def _cached_expressions(spec: bytes) -> CelExpressions:
+    return CelExpressions(orjson.loads(spec))
 
 
-def activation_of(asked: Object, attempt: Attempt, view: View, **more: Object | None) -> Activation:
+def build_activation(
+    asked: Object, attempt: AdmissionAttempt, view: AdmissionView, **more: Object | None
+) -> Activation:
     """Return the CEL variables for the AdmissionRequest `asked`.
 
     `more` holds the variables `params` and `namespaceObject`.
@@ -85,7 +89,7 @@ def activation_of(asked: Object, attempt: Attempt, view: View, **more: Object | 
     rest = dict(asked)
     objects = {name: rest.pop(name) for name in ("object", "oldObject")}
     values = encode_json({"request": rest, "namespaceObject": None, **objects, **more})
-    anything = Check(partial(_decide, attempt.user, view))
+    anything = AuthorizationCheck(partial(_authorize_cel_check, attempt.user, view))
     this = replace(
         anything,
         group=asked["requestResource"]["group"],
@@ -94,17 +98,19 @@ def activation_of(asked: Object, attempt: Attempt, view: View, **more: Object | 
         namespace=asked.get("namespace", ""),
         name=asked.get("name", ""),
     )
-    values["authorizer"] = Opaque("Authorizer", anything)
-    values["authorizer.requestResource"] = Opaque("ResourceCheck", this)
+    values["authorizer"] = OpaqueValue("Authorizer", anything)
+    values["authorizer.requestResource"] = OpaqueValue("ResourceCheck", this)
     return Activation(values)
 
 
-def _decide(user: User, view: View, check: Check, verb: str) -> tuple[bool, str]:
+def _authorize_cel_check(
+    user: User, view: AdmissionView, check: AuthorizationCheck, verb: str
+) -> tuple[bool, str]:
     if check.account is not None:
         namespace, name = check.account
         groups = ("system:serviceaccounts", f"system:serviceaccounts:{namespace}")
         user = User(f"system:serviceaccount:{namespace}:{name}", groups)
-    attributes = Attributes(
+    attributes = RequestAttributes(
         verb,
         group=check.group,
         resource=check.resource,
@@ -114,15 +120,15 @@ def _decide(user: User, view: View, check: Check, verb: str) -> tuple[bool, str]
         path=check.path,
         fields=check.field_selector,
     )
-    decision = view.authorizer.decide(user, attributes)
+    decision = view.authorizer.authorize(user, attributes)
     return decision.allowed, decision.reason
 
 
 def match_conditions(
-    conditions: Sequence[Object], asked: Object, attempt: Attempt, view: View
+    conditions: Sequence[Object], asked: Object, attempt: AdmissionAttempt, view: AdmissionView
 ) -> bool:
     """Tell whether a webhook's `matchConditions` are all true; may raise `ExpressionError`."""
     if not conditions:
         return True
-    expressions = expressions_of({"matchConditions": conditions})
-    return expressions.matches(activation_of(asked, attempt, view))
+    expressions = expressions_for_spec({"matchConditions": conditions})
+    return expressions.match_conditions_hold(build_activation(asked, attempt, view))

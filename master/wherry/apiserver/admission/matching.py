@@ -10,9 +10,9 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt
-from wherry.apiserver.admission.review import name_of
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt
+from wherry.apiserver.admission.review import object_name
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
@@ -20,7 +20,7 @@ from wherry.kinds.rules.selector import compile_selector, validate_label_selecto
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 
 
-class Matcher:
+class RequestMatcher:
     """Matches requests against the rules and selectors of a webhook or a `MatchResources`.
 
     Args:
@@ -36,18 +36,20 @@ class Matcher:
         self._namespaces, self._objects = map(compile_selector, selectors.values())
         self._wrong = [c for each in selectors.items() for c in validate_label_selector(*each)]
 
-    async def match(self, attempt: Attempt, view: View) -> Resource | None:
+    async def match(self, attempt: AdmissionAttempt, view: AdmissionView) -> Resource | None:
         """Return the resource in the API version in which the request matches; None if no match.
 
         Raises:
             InternalError: the rules match, and a selector is invalid (an old release stored it).
             NotFoundError: the namespace, whose labels are needed, does not exist.
         """
-        version = self._version(self._rules, attempt, view)
-        if version is None or (self._excluded and self._version(self._excluded, attempt, view)):
+        version = self._matching_version(self._rules, attempt, view)
+        if version is None or (
+            self._excluded and self._matching_version(self._excluded, attempt, view)
+        ):
             return None
         if self._wrong:
-            raise refusal.internal(f"{self._wrong[0].field}: {self._wrong[0].message}")
+            raise refusal.internal_error(f"{self._wrong[0].field}: {self._wrong[0].message}")
         if self._objects and not any(
             self._objects.matches(obj["metadata"].get("labels", {}))
             for obj in (attempt.object, attempt.old or {})
@@ -57,22 +59,22 @@ class Matcher:
         labels = await _namespace_labels(attempt, view) if self._namespaces else None
         return version if labels is None or self._namespaces.matches(labels) else None
 
-    def _version(
-        self, rules: Sequence[Object] | None, attempt: Attempt, view: View
+    def _matching_version(
+        self, rules: Sequence[Object] | None, attempt: AdmissionAttempt, view: AdmissionView
     ) -> Resource | None:
         requested = attempt.request.requested or attempt.request.resource
         if rules is None:
             return requested
-        rules = [rule for rule in rules if _covers(rule, attempt)]
+        rules = [rule for rule in rules if _rule_matches(rule, attempt)]
         if any(_has_version(rule, requested.kind) for rule in rules):
             return requested
         if self._exact or not rules:
             return None
-        versions = view.versions(attempt.request.resource)
+        versions = view.served_versions(attempt.request.resource)
         return next((v for rule in rules for v in versions if _has_version(rule, v.kind)), None)
 
 
-def _covers(rule: Object, attempt: Attempt) -> bool:
+def _rule_matches(rule: Object, attempt: AdmissionAttempt) -> bool:
     """Tell whether a rule matches the request's operation, scope, resource and object name.
 
     The API group and version are not compared.
@@ -80,23 +82,27 @@ def _covers(rule: Object, attempt: Attempt) -> bool:
     kind, part = attempt.request.resource.kind, attempt.request.subresource
     resources = (text.partition("/") for text in rule.get("resources", ()))
     return (
-        _among(attempt.operation, rule.get("operations", ()))
+        _is_listed_or_wildcard(attempt.operation, rule.get("operations", ()))
         and rule.get("scope", "*") in ("*", "Namespaced" if kind.namespaced else "Cluster")
         and any(plural in ("*", kind.plural) and sub in ("*", part) for plural, _, sub in resources)
-        and (not rule.get("resourceNames") or name_of(attempt) in rule["resourceNames"])
+        and (not rule.get("resourceNames") or object_name(attempt) in rule["resourceNames"])
     )
 
 
 def _has_version(rule: Object, kind: Kind) -> bool:
     groups, versions = rule.get("apiGroups", ()), rule.get("apiVersions", ())
-    return _among(kind.group, groups) and _among(kind.version, versions)
+    return _is_listed_or_wildcard(kind.group, groups) and _is_listed_or_wildcard(
+        kind.version, versions
+    )
 
 
-def _among(value: str, listed: Sequence[str]) -> bool:
+def _is_listed_or_wildcard(value: str, listed: Sequence[str]) -> bool:
     return value in listed or "*" in listed
 
 
-async def _namespace_labels(attempt: Attempt, view: View) -> Mapping[str, str] | None:
+async def _namespace_labels(
+    attempt: AdmissionAttempt, view: AdmissionView
+) -> Mapping[str, str] | None:
     """Return the labels to match a `namespaceSelector` against.
 
     For a Namespace these are its own labels. For other cluster-scoped kinds the result is None.

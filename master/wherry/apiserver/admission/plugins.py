@@ -13,7 +13,10 @@ from wherry.apiserver.admission.builtin.bounds import ObjectBounds
 from wherry.apiserver.admission.builtin.device_access import DeviceAdminAccess
 from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
-from wherry.apiserver.admission.builtin.external_ips import ClusterPorts, DenyServiceExternalIPs
+from wherry.apiserver.admission.builtin.external_ips import (
+    ClusterPortProtection,
+    DenyServiceExternalIPs,
+)
 from wherry.apiserver.admission.builtin.fence import NamespaceFence
 from wherry.apiserver.admission.builtin.limits import LimitRanger
 from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
@@ -25,7 +28,7 @@ from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.builtin.quota import ResourceQuota
 from wherry.apiserver.admission.builtin.runtime_class import RuntimeClass
 from wherry.apiserver.admission.builtin.service_account import ServiceAccount
-from wherry.apiserver.admission.chain import Chain, Plugin
+from wherry.apiserver.admission.chain import AdmissionChain, AdmissionPlugin
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.admission.policy.mutating import MutatingAdmissionPolicy
@@ -35,82 +38,102 @@ from wherry.apiserver.admission.webhook.plugins import (
     MutatingAdmissionWebhook,
     ValidatingAdmissionWebhook,
 )
-from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.apiserver.tunnel.outbound import OutboundClient
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class PluginDependencies:
     """The dependencies of a plugin; `configuration` is its part of the AdmissionConfiguration."""
 
     clock: Clock
     rng: Random
-    outbound: Outbound
+    outbound: OutboundClient
     configuration: Object | None
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class PluginRegistration:
     """A row of the admission plugin table: name, factory, and whether it is on by default.
 
     A plugin whose `default` is "always" cannot be disabled.
     """
 
     name: str
-    make: Callable[[Setup], Plugin]
+    make: Callable[[PluginDependencies], AdmissionPlugin]
     default: Literal["on", "off", "always"] = "on"
     configurable: bool = False
 
 
 ROWS: Final = (
-    Row("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
-    Row("PolicyParamAccess", lambda _: ParamAccess(), "always"),
-    Row("DeviceAdminAccess", lambda _: DeviceAdminAccess(), "always"),
-    Row("SystemPriorityClasses", lambda _: SystemPriorityClasses(), "always"),
-    Row("ObjectBounds", lambda _: ObjectBounds(), "always"),
-    Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
-    Row("LimitRanger", lambda _: LimitRanger()),
-    Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),
-    Row("NodeRestriction", lambda _: NodeRestriction()),
-    Row("TaintNodesByCondition", lambda _: defaults.TaintNodesByCondition()),
-    Row("AlwaysPullImages", lambda _: AlwaysPullImages(), "off"),
-    Row("PodSecurity", lambda s: PodSecurity(s.configuration), configurable=True),
-    Row("Priority", lambda _: Priority()),
-    Row("DefaultTolerationSeconds", lambda _: defaults.DefaultTolerationSeconds()),
-    Row(
+    PluginRegistration("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
+    PluginRegistration("PolicyParamAccess", lambda _: ParamAccess(), "always"),
+    PluginRegistration("DeviceAdminAccess", lambda _: DeviceAdminAccess(), "always"),
+    PluginRegistration("SystemPriorityClasses", lambda _: SystemPriorityClasses(), "always"),
+    PluginRegistration("ObjectBounds", lambda _: ObjectBounds(), "always"),
+    PluginRegistration("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
+    PluginRegistration("LimitRanger", lambda _: LimitRanger()),
+    PluginRegistration("ServiceAccount", lambda s: ServiceAccount(s.rng)),
+    PluginRegistration("NodeRestriction", lambda _: NodeRestriction()),
+    PluginRegistration("TaintNodesByCondition", lambda _: defaults.TaintNodesByCondition()),
+    PluginRegistration("AlwaysPullImages", lambda _: AlwaysPullImages(), "off"),
+    PluginRegistration("PodSecurity", lambda s: PodSecurity(s.configuration), configurable=True),
+    PluginRegistration("Priority", lambda _: Priority()),
+    PluginRegistration("DefaultTolerationSeconds", lambda _: defaults.DefaultTolerationSeconds()),
+    PluginRegistration(
         "EventRateLimit",
         lambda s: EventRateLimit(s.configuration, s.clock),
         "off",
         configurable=True,
     ),
-    Row("DefaultStorageClass", lambda _: storage.DefaultStorageClass()),
-    Row("StorageObjectInUseProtection", lambda _: storage.StorageObjectInUseProtection()),
-    Row(
+    PluginRegistration("DefaultStorageClass", lambda _: storage.DefaultStorageClass()),
+    PluginRegistration(
+        "StorageObjectInUseProtection", lambda _: storage.StorageObjectInUseProtection()
+    ),
+    PluginRegistration(
         "OwnerReferencesPermissionEnforcement",
         lambda _: OwnerReferencesPermissionEnforcement(),
         "off",
     ),
-    Row("PersistentVolumeClaimResize", lambda _: storage.PersistentVolumeClaimResize()),
-    Row("RuntimeClass", lambda _: RuntimeClass()),
-    Row("CertificateApproval", lambda _: certificates.CertificateApproval()),
-    Row("CertificateSigning", lambda _: certificates.CertificateSigning()),
-    Row("PodCertificateSigning", lambda _: certificates.PodCertificateSigning(), "always"),
-    Row("ClusterTrustBundleAttest", lambda _: certificates.ClusterTrustBundleAttest()),
-    Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
-    Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
-    Row("DenyServiceExternalIPs", lambda _: DenyServiceExternalIPs(), "off"),
-    Row("NamespaceFence", lambda _: NamespaceFence(), "always"),
-    Row("ClusterPorts", lambda _: ClusterPorts(), "always"),
-    Row("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
-    Row("MutatingAdmissionWebhook", lambda s: MutatingAdmissionWebhook(s.outbound, s.rng)),
-    Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
-    Row("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
-    Row("ValidatingAdmissionWebhook", lambda s: ValidatingAdmissionWebhook(s.outbound, s.rng)),
-    Row("NoEffectWarnings", lambda _: NoEffectWarnings()),
-    Row("ResourceQuota", lambda s: ResourceQuota(s.clock, s.configuration), configurable=True),
+    PluginRegistration(
+        "PersistentVolumeClaimResize", lambda _: storage.PersistentVolumeClaimResize()
+    ),
+    PluginRegistration("RuntimeClass", lambda _: RuntimeClass()),
+    PluginRegistration("CertificateApproval", lambda _: certificates.CertificateApproval()),
+    PluginRegistration("CertificateSigning", lambda _: certificates.CertificateSigning()),
+    PluginRegistration(
+        "PodCertificateSigning", lambda _: certificates.PodCertificateSigning(), "always"
+    ),
+    PluginRegistration(
+        "ClusterTrustBundleAttest", lambda _: certificates.ClusterTrustBundleAttest()
+    ),
+    PluginRegistration(
+        "CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()
+    ),
+    PluginRegistration("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
+    PluginRegistration("DenyServiceExternalIPs", lambda _: DenyServiceExternalIPs(), "off"),
+    PluginRegistration("NamespaceFence", lambda _: NamespaceFence(), "always"),
+    PluginRegistration("ClusterPorts", lambda _: ClusterPortProtection(), "always"),
+    PluginRegistration("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
+    PluginRegistration(
+        "MutatingAdmissionWebhook", lambda s: MutatingAdmissionWebhook(s.outbound, s.rng)
+    ),
+    PluginRegistration(
+        "CertificateRequests", lambda _: certificates.CertificateRequester(), "always"
+    ),
+    PluginRegistration("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
+    PluginRegistration(
+        "ValidatingAdmissionWebhook", lambda s: ValidatingAdmissionWebhook(s.outbound, s.rng)
+    ),
+    PluginRegistration("NoEffectWarnings", lambda _: NoEffectWarnings()),
+    PluginRegistration(
+        "ResourceQuota", lambda s: ResourceQuota(s.clock, s.configuration), configurable=True
+    ),
 )
 
 
-def build_chain(config: AdmissionConfig, clock: Clock, rng: Random, outbound: Outbound) -> Chain:
+def build_chain(
+    config: AdmissionConfig, clock: Clock, rng: Random, outbound: OutboundClient
+) -> AdmissionChain:
     """Return the chain of the admission plugins that `config` leaves enabled.
 
     Raises:
@@ -129,9 +152,9 @@ def build_chain(config: AdmissionConfig, clock: Clock, rng: Random, outbound: Ou
         raise ConfigError(
             f"--admission-control-config-file: {min(unused)!r} takes no configuration"
         )
-    return Chain(
+    return AdmissionChain(
         [
-            row.make(Setup(clock, rng, outbound, config.configurations.get(row.name)))
+            row.make(PluginDependencies(clock, rng, outbound, config.configurations.get(row.name)))
             for row in ROWS
             if row.name in config.enable
             or (row.default != "off" and row.name not in config.disable)

@@ -18,7 +18,7 @@ import orjson
 from wherry.api.errors import BadRequestError, NotFoundError, UnavailableError, UnclassifiedError
 from wherry.api.kinds import Kind
 from wherry.apiserver.aggregation.aggregator import Aggregator
-from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, check_segment
+from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, check_path_segment
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 from wherry.kinds.resource import Resource
 
@@ -27,7 +27,7 @@ _ANSWER_S: Final = 4.0
 """How long a metrics adapter may take: less than the 5 s for which `GrpcApi` waits."""
 
 
-class _Answer(msgspec.Struct):
+class _AdapterResponse(msgspec.Struct):
     """A metrics adapter's response: a list of values, or a Status with a message."""
 
     items: list[dict[str, object]] | None = None
@@ -47,7 +47,9 @@ def adapter_request(group: str, plural: str, namespace: str) -> ApiRequest | Non
     return ApiRequest("get" if name else "list", row, namespace, name, metric)
 
 
-async def list_metric(aggregator: Aggregator, request: ApiRequest, options: ListOptions) -> Page:
+async def list_metric(
+    aggregator: Aggregator, request: ApiRequest, options: ListOptions
+) -> ListPage:
     """Fetch the values of a custom or external metric from the metrics adapter.
 
     Raises:
@@ -58,12 +60,12 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
     kind = request.resource.kind
     segments = [request.namespace, kind.plural, request.name, request.subresource]
     for segment in segments:
-        check_segment("Metric", segment)
+        check_path_segment("Metric", segment)
     if not all(segments[: 3 if request.subresource or options.fields else 2]):
         raise BadRequestError("the metric's path is incomplete")
-    offered = [api for api in aggregator.discovered() if api.group == kind.group]
+    offered = [api for api in aggregator.discovered_apis() if api.group == kind.group]
     best = min(offered, key=lambda api: api.resources is None, default=None)
-    api = None if best is None else aggregator.find(best.group, best.version)
+    api = None if best is None else aggregator.find_api_service(best.group, best.version)
     if api is None:
         raise NotFoundError(
             f"no custom metrics API ({CUSTOM_GROUP}) registered"
@@ -74,16 +76,16 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
     selectors = {"labelSelector": options.labels, "metricLabelSelector": options.fields}
     query = urlencode({name: text for name, text in selectors.items() if text})
     try:
-        status, body = await aggregator.get(
+        status, body = await aggregator.get_json(
             api, f"{path}?{query}".rstrip("?"), request.user, _ANSWER_S
         )
     except UnavailableError as error:
         raise UnclassifiedError(str(error)) from error
     why = ""
     with suppress(msgspec.DecodeError, UnicodeError, RecursionError, orjson.JSONEncodeError):
-        answer = msgspec.json.decode(body, type=_Answer)
+        answer = msgspec.json.decode(body, type=_AdapterResponse)
         if status == 200:
-            return Page([orjson.dumps(item) for item in answer.items or ()], 0)
+            return ListPage([orjson.dumps(item) for item in answer.items or ()], 0)
         why = answer.message
     raise UnclassifiedError(
         why or f"the adapter's answer (status {status}) is not a list of metrics"

@@ -33,20 +33,20 @@ from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi, Aggrega
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.aggregation import availability
 from wherry.apiserver.aggregation.availability import Availability
-from wherry.apiserver.aggregation.discovery import ApiResource, ApiResourceList, Discovered
+from wherry.apiserver.aggregation.discovery import ApiResource, ApiResourceList, DiscoveredApi
 from wherry.apiserver.aggregation.front_proxy import HEADER_PREFIX, FrontProxyFlags, user_headers
-from wherry.apiserver.aggregation.publisher import keep_published
+from wherry.apiserver.aggregation.publisher import sync_authentication_config_map
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.outbound import API_SERVER, Backend, Headers
+from wherry.apiserver.tunnel.outbound import API_SERVER, Headers, OutboundBackend
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
-from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
+from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable_error
 from wherry.apiserver.verbs import ApiRequest, ListOptions, User
 from wherry.client.backoff import Backoff
-from wherry.http.client import Answer, exchange
+from wherry.http.client import ClientResponse, send_request
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.custom.version import priority
+from wherry.kinds.custom.version import version_sort_key
 from wherry.kinds.resource import Resource
 
 log = logging.getLogger(__name__)
@@ -67,12 +67,12 @@ _ATTEMPTS: Final = 3
 
 
 @dataclass(slots=True)
-class Api:
+class ApiServiceState:
     """An APIService's name and spec, and the result of the last check."""
 
     name: str
     spec: Object
-    found: Discovered
+    found: DiscoveredApi
     unavailable: bool = False
     losses: Counter[str] = field(default_factory=Counter)
     """How often it became unavailable, by reason."""
@@ -83,10 +83,10 @@ class Aggregator(Collector):
 
     def __init__(self, registry: Registry, flags: FrontProxyFlags, clock: Clock) -> None:
         self._registry = registry
-        self._identity = flags.identity()
-        self._published = flags.published(registry.config.root_ca)
+        self._identity = flags.client_certificate_paths()
+        self._published = flags.config_map_entries(registry.config.root_ca)
         self._clock = clock
-        self._remote: Sequence[Api] = ()
+        self._remote: Sequence[ApiServiceState] = ()
 
     def collect(self) -> Iterable[Metric]:
         """Return the `aggregator_unavailable_apiservice` metrics of the non-local APIServices."""
@@ -99,11 +99,11 @@ class Aggregator(Collector):
                 lost.add_sample(f"{name}_total", {"name": api.name, "reason": reason}, count)
         return now, lost
 
-    def discovered(self) -> tuple[Discovered, ...]:
+    def discovered_apis(self) -> tuple[DiscoveredApi, ...]:
         """Return the aggregated APIs to add to discovery, in the order of their priority."""
         return tuple(api.found for api in self._remote if not self._is_local(api.found))
 
-    def find(self, group: str, version: str) -> Api | None:
+    def find_api_service(self, group: str, version: str) -> ApiServiceState | None:
         """Return the APIService to which a group and version are forwarded, or None."""
         for api in self._remote:
             if (api.found.group, api.found.version) == (group, version):
@@ -111,7 +111,7 @@ class Aggregator(Collector):
                 return api if replaces or not self._is_local(api.found) else None
         return None
 
-    def resource(self, group: str, version: str, plural: str) -> Resource | None:
+    def find_resource(self, group: str, version: str, plural: str) -> Resource | None:
         """Return a `Resource` for an aggregated API's resource, which `Forwarder` serves.
 
         Return None if no APIService serves the resource. While an APIService is unavailable, every
@@ -120,7 +120,7 @@ class Aggregator(Collector):
         own = AGGREGATED_API
         if (group, version, plural) == (own.group, own.version, own.plural):
             return _DISCOVERY
-        api = self.find(group, version)
+        api = self.find_api_service(group, version)
         if api is None or "/" in plural:
             return None
         known = api.found.resources
@@ -130,22 +130,34 @@ class Aggregator(Collector):
                 return Resource(kind, verbs=_FORWARDED, answered_by=AGGREGATED)
         return None
 
-    async def offered(self) -> list[AggregatedApi]:
+    async def list_aggregated_apis(self) -> list[AggregatedApi]:
         """Return the APIs of all non-local APIServices, from a linearizable read.
 
         An APIService that has not been checked yet is reported as unavailable.
         """
         request = ApiRequest("list", _API_SERVICE, user=API_SERVER)
         page = await self._registry.list(request, ListOptions())
-        apis = [api for raw in page.items if "service" in (api := _api(orjson.loads(raw))).spec]
-        return [self._offered(api) for api in _by_priority(apis) if not self._is_local(api.found)]
+        apis = [
+            api
+            for raw in page.items
+            if "service" in (api := _parse_api_service(orjson.loads(raw))).spec
+        ]
+        return [
+            self._describe_aggregated_api(api)
+            for api in _sort_by_priority(apis)
+            if not self._is_local(api.found)
+        ]
 
-    def _offered(self, api: Api) -> AggregatedApi:
+    def _describe_aggregated_api(self, api: ApiServiceState) -> AggregatedApi:
         """Return an APIService's resources, except subresources and kinds served locally."""
         group, version = api.found.group, api.found.version
-        checked, resources = self.find(group, version), None
+        checked, resources = self.find_api_service(group, version), None
         if checked is not None and checked.found.resources is not None:
-            local = {r.kind.kind for r in self._registry.catalogue.rows if r.kind.group == group}
+            local = {
+                r.kind.kind
+                for r in self._registry.catalogue.served_resources
+                if r.kind.group == group
+            }
             resources = tuple(
                 AggregatedResource(each.name, each.kind, each.namespaced, each.verbs or ())
                 for each in checked.found.resources
@@ -153,7 +165,9 @@ class Aggregator(Collector):
             )
         return AggregatedApi(ObjectMeta(name=api.name), group, version, resources)
 
-    async def forward(self, parts: Sequence[str], request: Request, user: User) -> Answer | None:
+    async def forward(
+        self, parts: Sequence[str], request: Request, user: User
+    ) -> ClientResponse | None:
         """Forward an authorized request to its aggregated server; None if no APIService serves it.
 
         Raises:
@@ -161,7 +175,7 @@ class Aggregator(Collector):
         """
         match parts:
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
-                api = self.find(group, version)
+                api = self.find_api_service(group, version)
             case _:
                 api = None
         if api is None:
@@ -175,12 +189,12 @@ class Aggregator(Collector):
         headers = [each for each in passed if not each[0].startswith(HEADER_PREFIX)]
         headers += user_headers(user)
         try:
-            connection = await self._registry.outbound.connect(self._backend(api))
-            answer = await exchange(
+            connection = await self._registry.outbound.connect(self._backend_for(api))
+            answer = await send_request(
                 connection, request.method, request.target, headers, request.body
             )
         except UnavailableError as error:
-            raise unreachable(str(error)) from error
+            raise unreachable_error(str(error)) from error
         if 300 <= answer.status < 400 and any(n.lower() == "location" for n, _ in answer.headers):
             connection.writer.transport.abort()  # the client would follow with its credentials
             raise BadGatewayError(
@@ -188,7 +202,9 @@ class Aggregator(Collector):
             )
         return answer
 
-    async def get(self, api: Api, target: str, user: User, timeout_s: float) -> tuple[int, bytes]:
+    async def get_json(
+        self, api: ApiServiceState, target: str, user: User, timeout_s: float
+    ) -> tuple[int, bytes]:
         """GET `target` as JSON from an aggregated server, as `user`; return (status, body).
 
         Raises:
@@ -198,7 +214,7 @@ class Aggregator(Collector):
 
     async def fetch(
         self,
-        api: Api,
+        api: ApiServiceState,
         method: str,
         target: str,
         user: User,
@@ -209,25 +225,27 @@ class Aggregator(Collector):
     ) -> tuple[int, bytes]:
         """Send a repeatable request to an aggregated server as `user`; return status and body."""
         headers = [*headers, *user_headers(user)]
-        outbound, backend = self._registry.outbound, self._backend(api)
+        outbound, backend = self._registry.outbound, self._backend_for(api)
         return await outbound.fetch(backend, method, target, headers, body, timeout_s=timeout_s)
 
-    async def open(self, api: Api, target: str, user: User, headers: Headers) -> Answer:
+    async def open_stream(
+        self, api: ApiServiceState, target: str, user: User, headers: Headers
+    ) -> ClientResponse:
         """Start a streaming GET to an aggregated server as `user`, on a new connection.
 
         Raises:
             UnavailableError: the server cannot be reached.
         """
-        backend = self._backend(api)
-        headers = [("Host", backend.authority), *headers, *user_headers(user)]
+        backend = self._backend_for(api)
+        headers = [("Host", backend.host_and_port), *headers, *user_headers(user)]
         connection = await self._registry.outbound.connect(backend)
-        return await exchange(connection, "GET", target, headers)
+        return await send_request(connection, "GET", target, headers)
 
-    def _backend(self, api: Api) -> Backend:
-        return replace(Backend.of(api.spec), identity=self._identity)
+    def _backend_for(self, api: ApiServiceState) -> OutboundBackend:
+        return replace(OutboundBackend.from_config(api.spec), identity=self._identity)
 
-    def _is_local(self, api: Discovered) -> bool:
-        served = (row.kind for row in self._registry.catalogue.rows)
+    def _is_local(self, api: DiscoveredApi) -> bool:
+        served = (row.kind for row in self._registry.catalogue.served_resources)
         return any(kind.group == api.group and kind.version == api.version for kind in served)
 
     # -- checking ---------------------------------------------------------------------------
@@ -239,36 +257,41 @@ class Aggregator(Collector):
         """
         await self._registry.synced.wait()
         cache, seen = self._registry.caches[_API_SERVICE], -1
-        running: dict[str, tuple[Api, asyncio.Task[None]]] = {}
+        running: dict[str, tuple[ApiServiceState, asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
             if self._registry.config.root_ca:
-                tasks.create_task(keep_published(self._registry, self._published, self._clock))
+                tasks.create_task(
+                    sync_authentication_config_map(self._registry, self._published, self._clock)
+                )
             while True:
                 if seen != cache.changed:
                     seen, before, running = cache.changed, running, {}
                     for entry in cache.scan():
-                        uid, api = entry.index.metadata.uid, _api(orjson.loads(entry.object))
+                        uid, api = (
+                            entry.index.metadata.uid,
+                            _parse_api_service(orjson.loads(entry.object)),
+                        )
                         if uid in before and before[uid][0].spec == api.spec:
                             running[uid] = before.pop(uid)
                             continue
                         if uid in before:  # requests go on while the new spec is checked
                             api.found = before[uid][0].found
-                        running[uid] = (api, tasks.create_task(self._keep_checking(api)))
+                        running[uid] = (api, tasks.create_task(self._availability_check_loop(api)))
                     for _, task in before.values():
                         task.cancel()
                     remote = (api for api, _ in running.values() if "service" in api.spec)
-                    self._remote = _by_priority(list(remote))
+                    self._remote = _sort_by_priority(list(remote))
                 await asyncio.sleep(_FOLLOW_S)
 
-    async def _keep_checking(self, api: Api) -> None:
+    async def _availability_check_loop(self, api: ApiServiceState) -> None:
         backoff = Backoff(None, first_s=_FOLLOW_S, most_s=_CHECK_S)
         while True:
             try:
-                state = await self._check(api)
+                state = await self._check_availability(api)
                 if not (state.available or api.unavailable):
                     api.losses[state.reason] += 1
                 api.unavailable = not state.available
-                await self._report(api, state)
+                await self._write_available_condition(api, state)
             except StatusError as error:  # often another master, which has written the same
                 log.info("cannot write the status of APIService %r: %s", api.name, error)
             except Exception:  # whatever one server does, the API server goes on
@@ -280,14 +303,14 @@ class Aggregator(Collector):
                     continue
             await asyncio.sleep(backoff.next_s())
 
-    async def _check(self, api: Api) -> Availability:
+    async def _check_availability(self, api: ApiServiceState) -> Availability:
         if "service" not in api.spec:
             return availability.LOCAL
         if self._is_local(api.found) and (api.found.group, api.found.version) != _METRICS:
             return availability.SHADOWED
-        state = self._service_problem(api.spec["service"]) or await self._discover(api)
+        state = self._service_problem(api.spec["service"]) or await self._fetch_discovery(api)
         if not state.available:
-            api.found = Discovered(api.found.group, api.found.version)
+            api.found = DiscoveredApi(api.found.group, api.found.version)
         return state
 
     def _service_problem(self, reference: Object) -> Availability | None:
@@ -295,7 +318,7 @@ class Aggregator(Collector):
         services, slices = (
             self._registry.caches[BUILT_IN[k]] for k in (kinds.SERVICE, kinds.ENDPOINT_SLICE)
         )
-        found = services.get(services.resource.key(namespace, name))
+        found = services.get(services.resource.storage_key(namespace, name))
         own = [
             decode_slice(entry.object)
             for entry in slices.scan(namespace)
@@ -304,7 +327,7 @@ class Aggregator(Collector):
         service = None if found is None else msgspec.json.decode(found.object, type=Service)
         return availability.service_problem(reference, service, own)
 
-    async def _discover(self, api: Api) -> Availability:
+    async def _fetch_discovery(self, api: ApiServiceState) -> Availability:
         """Fetch an aggregated server's discovery document, and return its availability.
 
         Each of the three attempts may reach another endpoint of the Service.
@@ -312,10 +335,10 @@ class Aggregator(Collector):
         path, why = quote(api.found.path), ""
         for _ in range(_ATTEMPTS):
             try:
-                status, body = await self.get(api, f"/{path}", _AGGREGATOR, _ANSWER_S)
+                status, body = await self.get_json(api, f"/{path}", _AGGREGATOR, _ANSWER_S)
                 if status == 200:
                     resources = msgspec.json.decode(body, type=ApiResourceList).resources or ()
-                    api.found = Discovered(
+                    api.found = DiscoveredApi(
                         api.found.group, api.found.version, resources, await self._has_openapi(api)
                     )
                     return availability.PASSED
@@ -324,34 +347,39 @@ class Aggregator(Collector):
                 why = str(error)
         return Availability("FailedDiscoveryCheck", f"failing or missing response: {why}")
 
-    async def _has_openapi(self, api: Api) -> bool:
+    async def _has_openapi(self, api: ApiServiceState) -> bool:
         try:
-            status, body = await self.get(api, "/openapi/v3", _AGGREGATOR, _ANSWER_S)
+            status, body = await self.get_json(api, "/openapi/v3", _AGGREGATOR, _ANSWER_S)
         except UnavailableError:
             return False
         return status == 200 and orjson.dumps(api.found.path) in body
 
-    async def _report(self, api: Api, state: Availability) -> None:
+    async def _write_available_condition(self, api: ApiServiceState, state: Availability) -> None:
         request = ApiRequest("update", _API_SERVICE, "", api.name, "status", API_SERVER)
         old = orjson.loads(await self._registry.get(request, "0"))
-        new = availability.with_condition(old, state, self._clock.now())
+        new = availability.with_available_condition(old, state, self._clock.now())
         if new is not old and old.get("spec", {}) == api.spec:
             await self._registry.update(request, new)
 
 
-def _api(obj: Object) -> Api:
+def _parse_api_service(obj: Object) -> ApiServiceState:
     spec = obj.get("spec", {})
-    return Api(
-        obj["metadata"]["name"], spec, Discovered(spec.get("group", ""), spec.get("version", ""))
+    return ApiServiceState(
+        obj["metadata"]["name"], spec, DiscoveredApi(spec.get("group", ""), spec.get("version", ""))
     )
 
 
-def _by_priority(apis: Sequence[Api]) -> list[Api]:
+def _sort_by_priority(apis: Sequence[ApiServiceState]) -> list[ApiServiceState]:
     """Sort groups by the highest `groupPriorityMinimum` of their versions, then the versions."""
 
-    def key(api: Api) -> tuple[int, str, int, object]:
+    def priority_key(api: ApiServiceState) -> tuple[int, str, int, object]:
         group = api.found.group
         highest = max(a.spec.get("groupPriorityMinimum", 0) for a in apis if a.found.group == group)
-        return -highest, group, -api.spec.get("versionPriority", 0), priority(api.found.version)
+        return (
+            -highest,
+            group,
+            -api.spec.get("versionPriority", 0),
+            version_sort_key(api.found.version),
+        )
 
-    return sorted(apis, key=key)
+    return sorted(apis, key=priority_key)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from wherry.api import Object
 from wherry.api.conditions import transition_time
 from wherry.api.objects import EndpointSlice, Service
-from wherry.apiserver.tunnel.proxy.target import of_slices
+from wherry.apiserver.tunnel.proxy.target import ready_from_slices
 
 
 class Availability(NamedTuple):
@@ -39,13 +39,13 @@ def service_problem(
         return Availability("ServicePortError", f"{named} is not listening on port {number}")
     if not slices:
         return Availability("EndpointsNotFound", f"cannot find endpointslices for {named}")
-    if not of_slices(slices, port, namespace, pods_only=False):
+    if not ready_from_slices(slices, port, namespace, pods_only=False):
         why = f'endpointslices for {named} have no addresses with port name "{port}"'
         return Availability("MissingEndpoints", why)
     return None
 
 
-def with_condition(api_service: Object, found: Availability, now: float) -> Object:
+def with_available_condition(api_service: Object, found: Availability, now: float) -> Object:
     """Return the APIService with its condition Available set to `found`; others are kept."""
     conditions = list(api_service.get("status", {}).get("conditions", ()))
     types = [each.get("type") for each in conditions]

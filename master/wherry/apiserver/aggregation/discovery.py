@@ -15,7 +15,7 @@ import orjson
 
 from wherry.api import Object
 from wherry.apiserver.documents.discovery import Discovery
-from wherry.apiserver.documents.document import Document
+from wherry.apiserver.documents.document import CachedDocument
 from wherry.apiserver.documents.openapi import OpenApi
 from wherry.kinds.catalogue import Catalogue
 
@@ -41,7 +41,7 @@ class ApiResourceList(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Discovered:
+class DiscoveredApi:
     """The group, version and resources of an aggregated API, as its last check found them.
 
     `resources` is None while the aggregated server is not available.
@@ -58,7 +58,7 @@ class Discovered:
         return f"apis/{self.group}/{self.version}"
 
 
-Apis = Callable[[], tuple[Discovered, ...]]
+Apis = Callable[[], tuple[DiscoveredApi, ...]]
 """Returns the aggregated APIs, the preferred ones first."""
 
 
@@ -69,26 +69,32 @@ class MergedDiscovery(Discovery):
         super().__init__(catalogue)
         self._apis = apis
 
-    def groups(self) -> Document:
+    def api_group_list(self) -> CachedDocument:
         """Return the APIGroupList of `/apis` (legacy discovery), with aggregated groups."""
-        return _merged(super().groups(), self._apis(), _add_legacy)
+        return _merge_into_document(
+            super().api_group_list(), self._apis(), _add_to_legacy_discovery
+        )
 
-    def group(self, name: str) -> Document | None:
+    def api_group(self, name: str) -> CachedDocument | None:
         """Return the APIGroup document of `/apis/<name>`, None if there is no such group."""
         if all(api.group != name for api in self._apis()):
-            return super().group(name)
-        (group,) = (g for g in orjson.loads(self.groups().body)["groups"] if g["name"] == name)
-        return Document(orjson.dumps({"kind": "APIGroup", "apiVersion": "v1", **group}))
+            return super().api_group(name)
+        (group,) = (
+            g for g in orjson.loads(self.api_group_list().body)["groups"] if g["name"] == name
+        )
+        return CachedDocument(orjson.dumps({"kind": "APIGroup", "apiVersion": "v1", **group}))
 
-    def paths(self) -> list[str]:
+    def document_paths(self) -> list[str]:
         """Return the URL paths of all legacy discovery documents, aggregated APIs included."""
         more = (path for api in self._apis() for path in (f"/apis/{api.group}", f"/{api.path}"))
-        return list(dict.fromkeys([*super().paths(), *more]))
+        return list(dict.fromkeys([*super().document_paths(), *more]))
 
-    def aggregated(self, version: str, *, core: bool) -> Document:
+    def aggregated_discovery(self, version: str, *, core: bool) -> CachedDocument:
         """Return the APIGroupDiscoveryList of `/api` if `core`, else that of `/apis`."""
-        own = super().aggregated(version, core=core)
-        return own if core else _merged(own, self._apis(), _add_aggregated)
+        own = super().aggregated_discovery(version, core=core)
+        return (
+            own if core else _merge_into_document(own, self._apis(), _add_to_aggregated_discovery)
+        )
 
 
 class MergedOpenApi(OpenApi):
@@ -98,24 +104,26 @@ class MergedOpenApi(OpenApi):
         super().__init__(catalogue)
         self._apis = apis
 
-    def root(self) -> Document:
+    def v3_index(self) -> CachedDocument:
         """Return the index `/openapi/v3`, with the paths of the aggregated APIs added."""
-        return _merged(super().root(), self._apis(), _add_openapi)
+        return _merge_into_document(super().v3_index(), self._apis(), _add_to_openapi_index)
 
 
 @lru_cache(8)
-def _merged(
-    own: Document, apis: tuple[Discovered, ...], add: Callable[[Object, Discovered], None]
-) -> Document:
+def _merge_into_document(
+    own: CachedDocument,
+    apis: tuple[DiscoveredApi, ...],
+    add: Callable[[Object, DiscoveredApi], None],
+) -> CachedDocument:
     if not apis:
         return own
     content = orjson.loads(own.body)
     for api in apis:
         add(content, api)
-    return Document(orjson.dumps(content), own.content_type)
+    return CachedDocument(orjson.dumps(content), own.content_type)
 
 
-def _add_legacy(content: Object, api: Discovered) -> None:
+def _add_to_legacy_discovery(content: Object, api: DiscoveredApi) -> None:
     version = {"groupVersion": f"{api.group}/{api.version}", "version": api.version}
     group = next((each for each in content["groups"] if each["name"] == api.group), None)
     if group is None:
@@ -126,9 +134,9 @@ def _add_legacy(content: Object, api: Discovered) -> None:
         group["versions"].append(version)
 
 
-def _add_aggregated(content: Object, api: Discovered) -> None:
+def _add_to_aggregated_discovery(content: Object, api: DiscoveredApi) -> None:
     freshness = "Stale" if api.resources is None else "Current"
-    version = {"version": api.version, "resources": _nested(api), "freshness": freshness}
+    version = {"version": api.version, "resources": _nest_subresources(api), "freshness": freshness}
     group = next((each for each in content["items"] if each["metadata"]["name"] == api.group), None)
     if group is None:
         content["items"].append({"metadata": {"name": api.group}, "versions": [version]})
@@ -136,12 +144,12 @@ def _add_aggregated(content: Object, api: Discovered) -> None:
         group["versions"].append(version)
 
 
-def _add_openapi(content: Object, api: Discovered) -> None:
+def _add_to_openapi_index(content: Object, api: DiscoveredApi) -> None:
     if api.has_openapi:
         content["paths"][api.path] = {"serverRelativeURL": f"/openapi/v3/{api.path}"}
 
 
-def _nested(api: Discovered) -> Sequence[Object]:
+def _nest_subresources(api: DiscoveredApi) -> Sequence[Object]:
     """Return an API's resources for aggregated discovery, with subresources nested under them.
 
     A missing parent is made up: a metrics adapter lists `pods/METRIC` without `pods`.

@@ -32,16 +32,16 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.aggregated import AGGREGATED_API
-from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator, Api
+from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator, ApiServiceState
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
-    Page,
+    ListPage,
     Push,
     Verbs,
     WatchOptions,
-    Written,
+    WriteResult,
 )
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.http.message import JSON
@@ -57,7 +57,7 @@ _MANY: Final = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"
 _PASSED_ON: Final = frozenset({400, 403, 405, 409, 410, 415, 422, 429})
 
 
-class _Item(msgspec.Struct):
+class _PartialObject(msgspec.Struct):
     metadata: Object = {}
 
 
@@ -66,32 +66,32 @@ class _ListMetadata(msgspec.Struct):
     continue_token: str = msgspec.field(default="", name="continue")
 
 
-class _List(msgspec.Struct):
-    items: list[_Item] | None
+class _PartialObjectList(msgspec.Struct):
+    items: list[_PartialObject] | None
     metadata: _ListMetadata = msgspec.field(default_factory=_ListMetadata)
 
 
-class _Event(msgspec.Struct):
+class _RawWatchEvent(msgspec.Struct):
     type: str
     object: msgspec.Raw
 
 
-class _Cause(msgspec.Struct):
+class _StatusCause(msgspec.Struct):
     reason: str = ""
     message: str = ""
     field: str = ""
 
 
-class _Details(msgspec.Struct):
+class _StatusDetails(msgspec.Struct):
     name: str = ""
-    causes: list[_Cause] | None = None
+    causes: list[_StatusCause] | None = None
 
 
 class _Status(msgspec.Struct):
     code: int = 0
     reason: str = ""
     message: str = ""
-    details: _Details | None = None
+    details: _StatusDetails | None = None
 
 
 class Forwarder:
@@ -106,23 +106,23 @@ class Forwarder:
     def get(self, request: ApiRequest, revision: str = "") -> Coroutine[Any, Any, bytes]:
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.get(request, revision)
-        return self._object(request, "GET", {})
+        return self._forward_object_request(request, "GET", {})
 
-    def list(self, request: ApiRequest, options: ListOptions) -> Coroutine[Any, Any, Page]:
+    def list(self, request: ApiRequest, options: ListOptions) -> Coroutine[Any, Any, ListPage]:
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.list(request, options)
-        return self._list(request, options)
+        return self._forward_list(request, options)
 
     def watch(
         self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.watch(request, options, push)
-        return self._watch(request, options)
+        return self._forward_watch(request, options)
 
     def patch(
         self, request: ApiRequest, patch: Any, patch_type: PatchType
-    ) -> Coroutine[Any, Any, Written]:
+    ) -> Coroutine[Any, Any, WriteResult]:
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.patch(request, patch, patch_type)
         query = {
@@ -130,9 +130,13 @@ class Forwarder:
             "force": "true" if request.force else "",
             "dryRun": "All" if request.dry_run else "",
         }
-        return _written(self._object(request, "PATCH", query, patch, patch_type))
+        return _as_write_result(
+            self._forward_object_request(request, "PATCH", query, patch, patch_type)
+        )
 
-    def delete(self, request: ApiRequest, options: DeleteOptions) -> Coroutine[Any, Any, Written]:
+    def delete(
+        self, request: ApiRequest, options: DeleteOptions
+    ) -> Coroutine[Any, Any, WriteResult]:
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.delete(request, options)
         body = {
@@ -146,9 +150,9 @@ class Forwarder:
             "propagationPolicy": options.propagation or None,
             "dryRun": ["All"] if request.dry_run else None,
         }
-        return _written(self._object(request, "DELETE", {}, body))
+        return _as_write_result(self._forward_object_request(request, "DELETE", {}, body))
 
-    async def _object(
+    async def _forward_object_request(
         self,
         request: ApiRequest,
         method: str,
@@ -161,23 +165,31 @@ class Forwarder:
         if sent:
             headers += [("Content-Type", media), ("Content-Length", str(len(sent)))]
         kind = request.resource.kind
-        with _failures(kind):
+        with _translate_failures(kind):
             answer = await self._fetch(request, method, query, headers, sent)
-            item = msgspec.json.decode(answer, type=_Item)
+            item = msgspec.json.decode(answer, type=_PartialObject)
             if method != "DELETE" and item.metadata.get("name") != request.name:
                 raise UnavailableError(f"the answer is not the object {request.name!r}")
-            return _metadata(kind, item)
+            return _metadata_only_json(kind, item)
 
-    async def _list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def _forward_list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         kind = request.resource.kind
         if kind == AGGREGATED_API:
-            return Page([msgspec.json.encode(api) for api in await self._aggregator.offered()], 0)
-        query = _selectors(options) | {"limit": options.limit, "continue": options.continue_token}
-        with _failures(kind):
+            return ListPage(
+                [msgspec.json.encode(api) for api in await self._aggregator.list_aggregated_apis()],
+                0,
+            )
+        query = _selector_query(options) | {
+            "limit": options.limit,
+            "continue": options.continue_token,
+        }
+        with _translate_failures(kind):
             answer = await self._fetch(request, "GET", query, [("Accept", _MANY)])
-            found = msgspec.json.decode(answer, type=_List)
-            items = [_metadata(kind, item) for item in found.items or ()]
-            return Page(items, _number(found.metadata.revision), found.metadata.continue_token)
+            found = msgspec.json.decode(answer, type=_PartialObjectList)
+            items = [_metadata_only_json(kind, item) for item in found.items or ()]
+            return ListPage(
+                items, _parse_revision(found.metadata.revision), found.metadata.continue_token
+            )
 
     async def _fetch(
         self,
@@ -187,28 +199,30 @@ class Forwarder:
         headers: Sequence[tuple[str, str]],
         body: bytes = b"",
     ) -> bytes:
-        api, target = self._api(request), _target(request, query)
+        api, target = self._require_api_service(request), _request_url_path(request, query)
         status, answer = await self._aggregator.fetch(
             api, method, target, request.user, headers, body, timeout_s=_ANSWER_S
         )
         if not 200 <= status < 300:
-            raise _refusal(request, answer, status)
+            raise _status_error_from_body(request, answer, status)
         return answer
 
-    async def _watch(
+    async def _forward_watch(
         self, request: ApiRequest, options: WatchOptions
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        query = _selectors(options) | {
+        query = _selector_query(options) | {
             "watch": "true",
-            "resourceVersion": _number(options.revision),
+            "resourceVersion": _parse_revision(options.revision),
             "allowWatchBookmarks": "true",
             "timeoutSeconds": _WATCH_S,
         }
-        api, target = self._api(request), _target(request, query)
+        api, target = self._require_api_service(request), _request_url_path(request, query)
         end = asyncio.get_running_loop().time() + _WATCH_S + _ANSWER_S
-        with _failures(request.resource.kind):
+        with _translate_failures(request.resource.kind):
             async with asyncio.timeout(_ANSWER_S):
-                answer = await self._aggregator.open(api, target, request.user, [("Accept", _ONE)])
+                answer = await self._aggregator.open_stream(
+                    api, target, request.user, [("Accept", _ONE)]
+                )
             async with aclosing(answer.body()) as pieces:
                 unread = bytearray()
                 while len(unread) <= _MAX_BYTES:
@@ -223,27 +237,27 @@ class Forwarder:
                     if answer.status == 200 and b"\n" in piece:
                         *lines, unread = unread.split(b"\n")
                         for line in filter(bytearray.strip, lines):
-                            yield [_event(request, line)]
+                            yield [_parse_watch_event(request, line)]
                 else:
                     raise UnavailableError(f"an event is longer than {_MAX_BYTES} bytes")
             if answer.status != 200:
-                raise _refusal(request, bytes(unread), answer.status)
+                raise _status_error_from_body(request, bytes(unread), answer.status)
 
-    def _api(self, request: ApiRequest) -> Api:
+    def _require_api_service(self, request: ApiRequest) -> ApiServiceState:
         kind = request.resource.kind
-        api = self._aggregator.find(kind.group, kind.version)
+        api = self._aggregator.find_api_service(kind.group, kind.version)
         if api is None or api.found.resources is None:
             why = f"see the status of APIService {kind.version}.{kind.group}"
             raise UnclassifiedError(f"{kind.qualified}: service unavailable: {why}")
         return api
 
 
-async def _written(answer: Awaitable[bytes]) -> Written:
-    return Written(await answer)
+async def _as_write_result(answer: Awaitable[bytes]) -> WriteResult:
+    return WriteResult(await answer)
 
 
 @contextmanager
-def _failures(kind: Kind) -> Iterator[None]:
+def _translate_failures(kind: Kind) -> Iterator[None]:
     try:
         yield
     except (UnavailableError, BadGatewayError, TimeoutError) as error:
@@ -252,21 +266,21 @@ def _failures(kind: Kind) -> Iterator[None]:
         raise UnclassifiedError(f"{kind.qualified}: cannot read the answer: {error}") from error
 
 
-def _selectors(options: ListOptions | WatchOptions) -> dict[str, object]:
+def _selector_query(options: ListOptions | WatchOptions) -> dict[str, object]:
     return {"labelSelector": options.labels, "fieldSelector": options.fields}
 
 
-def _target(request: ApiRequest, query: Mapping[str, object]) -> str:
+def _request_url_path(request: ApiRequest, query: Mapping[str, object]) -> str:
     path = quote(request.resource.kind.path(request.namespace, request.name))
     given = urlencode({name: value for name, value in query.items() if value})
     return f"{path}?{given}" if given else path
 
 
-def _number(revision: str) -> int:
+def _parse_revision(revision: str) -> int:
     return int(revision) if revision.isascii() and revision.isdigit() and len(revision) < 19 else 0
 
 
-def _metadata(kind: Kind, item: _Item) -> bytes:
+def _metadata_only_json(kind: Kind, item: _PartialObject) -> bytes:
     """Return an aggregated object as JSON with only apiVersion, kind and metadata.
 
     The metadata is validated here, so that informers can decode it.
@@ -278,23 +292,26 @@ def _metadata(kind: Kind, item: _Item) -> bytes:
     )
 
 
-def _event(request: ApiRequest, line: bytearray) -> WatchEvent:
-    event = msgspec.json.decode(line, type=_Event)
+def _parse_watch_event(request: ApiRequest, line: bytearray) -> WatchEvent:
+    event = msgspec.json.decode(line, type=_RawWatchEvent)
     if event.type == "ERROR":
-        raise _refusal(request, bytes(event.object))
-    item = msgspec.json.decode(event.object, type=_Item)
-    raw, revision = _metadata(request.resource.kind, item), item.metadata.get("resourceVersion")
-    return WatchEvent(msgspec.convert(event.type, EventType), raw, _number(revision or ""))
+        raise _status_error_from_body(request, bytes(event.object))
+    item = msgspec.json.decode(event.object, type=_PartialObject)
+    raw, revision = (
+        _metadata_only_json(request.resource.kind, item),
+        item.metadata.get("resourceVersion"),
+    )
+    return WatchEvent(msgspec.convert(event.type, EventType), raw, _parse_revision(revision or ""))
 
 
-def _refusal(request: ApiRequest, body: bytes, code: int = 0) -> StatusError:
+def _status_error_from_body(request: ApiRequest, body: bytes, code: int = 0) -> StatusError:
     """Convert an aggregated server's error response to the error that our client gets."""
     try:
         status = msgspec.json.decode(body, type=_Status)
     except msgspec.DecodeError:
         status = _Status(message=body[:200].decode(errors="replace").strip())
     status.code = code or status.code
-    named = bool(request.name) and (status.details or _Details()).name == request.name
+    named = bool(request.name) and (status.details or _StatusDetails()).name == request.name
     if status.code in _PASSED_ON or (status.code == 404 and named):
         status.reason = "Conflict" if status.code == 409 else ""  # else the code decides
         return error_from_status(msgspec.to_builtins(status))

@@ -20,7 +20,7 @@ from wherry.api.errors import BadRequestError, ConfigError
 from wherry.apiserver.tunnel.outbound import pem_certificates
 from wherry.apiserver.verbs import User
 from wherry.pki.request import validity
-from wherry.pki.server_trust import Legacy, load_key_pair, verifying_context
+from wherry.pki.server_trust import LegacyCaller, load_key_pair, verifying_context
 from wherry.pki.tls import TlsFiles
 from wherry.process.flags import FILE, Flag
 from wherry.system.text import read_text
@@ -52,7 +52,7 @@ class FrontProxyFlags:
         Flag(metavar="NAME[,NAME...]"),
     ] = ""
 
-    def identity(self) -> tuple[Path, Path] | None:
+    def client_certificate_paths(self) -> tuple[Path, Path] | None:
         """Return the paths of the proxy client certificate and key; None if no flag is set.
 
         Raises:
@@ -69,13 +69,13 @@ class FrontProxyFlags:
         ca = self.requestheader_client_ca_file
         TlsFiles(cert, key, ca).check()
         try:  # this context never connects: it checks the files, as leniently as 0.3.0 did
-            context = verifying_context(read_text(ca).encode(), legacy=Legacy.KUBECONFIG)
+            context = verifying_context(read_text(ca).encode(), legacy=LegacyCaller.KUBECONFIG)
             load_key_pair(context, cert.read_bytes(), key.read_bytes())
         except ValueError as error:
             raise ConfigError(f"{cert}, {key} and {ca} do not belong together: {error}") from error
         return cert, key
 
-    def published(self, client_ca: str) -> dict[str, str]:
+    def config_map_entries(self, client_ca: str) -> dict[str, str]:
         """Return this server's entries for the ConfigMap extension-apiserver-authentication.
 
         Raises:
@@ -104,7 +104,9 @@ class FrontProxyFlags:
         return data | {f"requestheader-{k}": orjson.dumps(v).decode() for k, v in lists.items()}
 
 
-def merged(there: Mapping[str, str], own: Mapping[str, str], now_s: float) -> dict[str, str]:
+def merge_config_map_entries(
+    there: Mapping[str, str], own: Mapping[str, str], now_s: float
+) -> dict[str, str]:
     """Merge this server's entries `own` into `there`, the authentication ConfigMap's data.
 
     Expired CA certificates are dropped.
@@ -114,20 +116,22 @@ def merged(there: Mapping[str, str], own: Mapping[str, str], now_s: float) -> di
         before = there.get(key, "")
         if key.endswith("-ca-file"):
             unique = dict.fromkeys(pem_certificates(before + value))
-            data[key] = "".join(pem for pem in unique if _lasts(pem, now_s))
+            data[key] = "".join(pem for pem in unique if _is_unexpired(pem, now_s))
         else:
-            data[key] = orjson.dumps([*dict.fromkeys(_listed(before) + _listed(value))]).decode()
+            data[key] = orjson.dumps(
+                [*dict.fromkeys(_parse_string_list(before) + _parse_string_list(value))]
+            ).decode()
     return data
 
 
-def _lasts(pem: str, now_s: float) -> bool:
+def _is_unexpired(pem: str, now_s: float) -> bool:
     try:
         return now_s < validity(pem.encode())[1]
     except ValueError:
         return False
 
 
-def _listed(text: str) -> list[str]:
+def _parse_string_list(text: str) -> list[str]:
     try:
         return msgspec.json.decode(text, type=list[str])
     except msgspec.DecodeError:

@@ -10,7 +10,7 @@ import orjson
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError, StatusError
-from wherry.apiserver.aggregation.front_proxy import CONFIG_MAP, merged
+from wherry.apiserver.aggregation.front_proxy import CONFIG_MAP, merge_config_map_entries
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import API_SERVER
@@ -23,7 +23,9 @@ _FIRST_S: Final = 0.1
 _AGAIN_S: Final = 10.0
 
 
-async def keep_published(registry: Registry, own: Mapping[str, str], clock: Clock) -> None:
+async def sync_authentication_config_map(
+    registry: Registry, own: Mapping[str, str], clock: Clock
+) -> None:
     """Keep the authentication ConfigMap current; retry quickly until the first success."""
     api, published = LocalApi(registry, API_SERVER), False
     backoff = Backoff(None, first_s=_FIRST_S, most_s=_AGAIN_S)
@@ -31,20 +33,20 @@ async def keep_published(registry: Registry, own: Mapping[str, str], clock: Cloc
         pause_s = _AGAIN_S if published else backoff.next_s()
         await asyncio.sleep(pause_s)
         try:
-            await _publish(api, own, clock.now())
+            await _update_config_map(api, own, clock.now())
             published = True
         except StatusError as error:
             level = logging.WARNING if pause_s == _AGAIN_S else logging.DEBUG
             log.log(level, "cannot write ConfigMap %s: %s", CONFIG_MAP, error)
 
 
-async def _publish(api: Api, own: Mapping[str, str], now_s: float) -> None:
+async def _update_config_map(api: Api, own: Mapping[str, str], now_s: float) -> None:
     try:
         old = orjson.loads(await api.get(kinds.CONFIG_MAP, CONFIG_MAP, _NAMESPACE))
     except NotFoundError:
-        new = {"metadata": {"name": CONFIG_MAP}, "data": merged({}, own, now_s)}
+        new = {"metadata": {"name": CONFIG_MAP}, "data": merge_config_map_entries({}, own, now_s)}
         await api.create(kinds.CONFIG_MAP, orjson.dumps(new), _NAMESPACE)
         return
-    new = {**old, "data": merged(old.get("data", {}), own, now_s)}
+    new = {**old, "data": merge_config_map_entries(old.get("data", {}), own, now_s)}
     if new != old:
         await api.update(kinds.CONFIG_MAP, CONFIG_MAP, orjson.dumps(new), _NAMESPACE)

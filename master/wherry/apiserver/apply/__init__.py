@@ -19,7 +19,7 @@ Source: structured-merge-diff and apimachinery `managedfields`, whose results ar
 """
 
 from wherry.apiserver.apply.fieldset import FieldSet
-from wherry.apiserver.apply.tracking import Applied, Tracker
-from wherry.apiserver.apply.typed import problems
+from wherry.apiserver.apply.tracking import ApplyResult, ManagedFieldsTracker
+from wherry.apiserver.apply.typed import find_schema_errors
 
-__all__ = ["Applied", "FieldSet", "Tracker", "problems"]
+__all__ = ["ApplyResult", "FieldSet", "ManagedFieldsTracker", "find_schema_errors"]

@@ -11,7 +11,7 @@ from wherry.apiserver.apply.fieldset import (
     FieldSet,
     format_path,
     is_valid,
-    paths,
+    iter_paths,
     union,
 )
 
@@ -24,7 +24,7 @@ ANCIENT: Final = "ancient-changes"
 Entry = dict[str, Any]
 
 
-class Manager(msgspec.Struct, frozen=True):
+class FieldManager(msgspec.Struct, frozen=True):
     """A field manager: name, operation (Apply or Update), API version and subresource.
 
     An Apply manager has the same identity in every API version.
@@ -45,15 +45,15 @@ class Manager(msgspec.Struct, frozen=True):
         return (self.name, self.operation, version, self.subresource)
 
 
-class Owned(msgspec.Struct, frozen=True):
+class ManagedFieldsEntry(msgspec.Struct, frozen=True):
     """A `managedFields` entry: a manager, its fields, and its time (RFC 3339, "" if unknown)."""
 
-    manager: Manager
+    manager: FieldManager
     fields: FieldSet
     time: str = ""
 
 
-Managed = dict[tuple[str, str, str, str], Owned]
+Managed = dict[tuple[str, str, str, str], ManagedFieldsEntry]
 
 
 def decode(entries: Any) -> Managed | None:
@@ -62,29 +62,29 @@ def decode(entries: Any) -> Managed | None:
         return None
     out: Managed = {}
     for entry in entries:
-        owned = _read(entry)
+        owned = _parse_entry(entry)
         if owned is None:
             return None
         out[owned.manager.identity] = owned
     return out
 
 
-def _read(entry: Any) -> Owned | None:
+def _parse_entry(entry: Any) -> ManagedFieldsEntry | None:
     if not isinstance(entry, dict) or entry.get("operation") not in (APPLY, UPDATE):
         return None
     fields = entry.get("fieldsV1") or {}
     if entry.get("fieldsType", "FieldsV1") != "FieldsV1" or not entry.get("apiVersion"):
         return None
-    manager = Manager(
+    manager = FieldManager(
         entry.get("manager") or "",
         entry["operation"],
         entry["apiVersion"],
         entry.get("subresource") or "",
     )
-    return Owned(manager, fields, entry.get("time") or "")
+    return ManagedFieldsEntry(manager, fields, entry.get("time") or "")
 
 
-def valid(entries: Any) -> bool:
+def is_well_formed(entries: Any) -> bool:
     """Tell whether the `managedFields` that a client sent are well-formed and not empty."""
     found = decode(entries)
     return bool(found) and all(is_valid(owned.fields) for owned in (found or {}).values())
@@ -104,10 +104,10 @@ def encode(managed: Managed) -> list[Entry]:
         (owned for owned in managed.values() if owned.fields),
         key=lambda o: (o.manager.operation, o.time, o.manager.identity),
     )
-    return [_entry(owned) for owned in ordered]
+    return [_encode_entry(owned) for owned in ordered]
 
 
-def _entry(owned: Owned) -> Entry:
+def _encode_entry(owned: ManagedFieldsEntry) -> Entry:
     manager = owned.manager
     entry: Entry = {
         "manager": manager.name,
@@ -124,7 +124,7 @@ def _entry(owned: Owned) -> Entry:
     return entry
 
 
-def cap(managed: Managed) -> Managed:
+def cap_update_managers(managed: Managed) -> Managed:
     """Merge the oldest Update managers into `ancient-changes` until `MAX_UPDATERS` remain.
 
     Only managers of the same API version are merged.
@@ -134,14 +134,14 @@ def cap(managed: Managed) -> Managed:
     if surplus <= 0:
         return managed
     out = dict(managed)
-    firsts: dict[str, Owned] = {}
+    firsts: dict[str, ManagedFieldsEntry] = {}
     for owned in sorted(updaters, key=lambda o: (o.time, o.manager.identity)):
         version = owned.manager.api_version
         first = firsts.get(version)
         if first is None:
             firsts[version] = owned
             continue
-        bucket = Manager(ANCIENT, UPDATE, version)
+        bucket = FieldManager(ANCIENT, UPDATE, version)
         if owned.manager == bucket:
             continue  # what was ancient before is in it already
         fields = union(first.fields, owned.fields)
@@ -149,7 +149,7 @@ def cap(managed: Managed) -> Managed:
             out.pop(gone.manager.identity, None)
         if (before := out.get(bucket.identity)) is not None:
             fields = union(before.fields, fields)
-        firsts[version] = out[bucket.identity] = Owned(bucket, fields, owned.time)
+        firsts[version] = out[bucket.identity] = ManagedFieldsEntry(bucket, fields, owned.time)
         surplus -= 1
         if surplus == 0:
             break
@@ -160,12 +160,12 @@ MAX_CONFLICTS = 100
 """The most conflicting fields that a refused apply lists; the rest are only counted."""
 
 
-def conflict(conflicts: Sequence[Owned]) -> ConflictError:
+def apply_conflict_error(conflicts: Sequence[ManagedFieldsEntry]) -> ConflictError:
     """Return the 409 for a server-side apply, listing the fields that other managers own."""
     found = sorted(
-        (_shown(owned.manager), format_path(path))
+        (_describe_manager(owned.manager), format_path(path))
         for owned in conflicts
-        for path in paths(owned.fields)
+        for path in iter_paths(owned.fields)
     )
     count, found = len(found), found[:MAX_CONFLICTS]
     causes = [Cause("FieldManagerConflict", f"conflict with {who}", path) for who, path in found]
@@ -173,13 +173,15 @@ def conflict(conflicts: Sequence[Owned]) -> ConflictError:
         who, path = found[0]
         why = f"Apply failed with 1 conflict: conflict with {who}: {path}"
     else:
-        by_manager = "\n".join(_listed(who, found) for who in _unique(who for who, _ in found))
+        by_manager = "\n".join(
+            _format_manager_conflicts(who, found) for who in _unique(who for who, _ in found)
+        )
         why = f"Apply failed with {count} conflicts: {by_manager}"
         why += f"\nand {count - len(found)} more" if count > len(found) else ""
     return ConflictError(why, causes=causes)
 
 
-def _listed(who: str, found: Iterable[tuple[str, str]]) -> str:
+def _format_manager_conflicts(who: str, found: Iterable[tuple[str, str]]) -> str:
     lines = [f"- {path}" for other, path in found if other == who]
     return "\n".join([f"conflicts with {who}:", *lines])
 
@@ -188,7 +190,7 @@ def _unique(names: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _shown(manager: Manager) -> str:
+def _describe_manager(manager: FieldManager) -> str:
     who = f'"{manager.name}"'
     if manager.subresource:
         who += f' with subresource "{manager.subresource}"'

@@ -36,11 +36,11 @@ def union(one: FieldSet, other: FieldSet) -> FieldSet:
     out = dict(one)
     for step, node in other.items():
         mine = out.get(step)
-        out[step] = node if mine is None or mine is node else _join(mine, node)
+        out[step] = node if mine is None or mine is node else _union_nodes(mine, node)
     return out
 
 
-def _join(one: Node, other: Node) -> Node:
+def _union_nodes(one: Node, other: Node) -> Node:
     if one == other:
         return one
     out = union(one, other)
@@ -56,7 +56,7 @@ def difference(one: FieldSet, other: FieldSet) -> FieldSet:
         mine = one.get(step)
         if mine is None:
             continue
-        left = _subtract(mine, theirs)
+        left = _subtract_node(mine, theirs)
         if left is mine:
             continue
         if out is None:
@@ -68,7 +68,7 @@ def difference(one: FieldSet, other: FieldSet) -> FieldSet:
     return one if out is None else out
 
 
-def _subtract(mine: Node, theirs: Node) -> Node | None:
+def _subtract_node(mine: Node, theirs: Node) -> Node | None:
     """Return the FieldsV1 node `mine` without the paths in `theirs`; None if none is left."""
     member = is_member(mine) and not is_member(theirs)
     if not mine:
@@ -82,13 +82,13 @@ def _subtract(mine: Node, theirs: Node) -> Node | None:
     return {SELF: LEAF, **children} if member else children
 
 
-def without_trees(fields: FieldSet, roots: FieldSet) -> FieldSet:
+def without_subtrees(fields: FieldSet, roots: FieldSet) -> FieldSet:
     """Return `fields` without each leaf path of `roots` and all paths below that leaf."""
     out = dict(fields)
     for step, below in roots.items():
         if out.get(step) == LEAF and below:
             continue
-        left = without_trees(out.pop(step, LEAF), below)
+        left = without_subtrees(out.pop(step, LEAF), below)
         if left and below:
             out[step] = LEAF if left.keys() == {SELF} else left
     return out
@@ -102,13 +102,13 @@ def intersection(one: FieldSet, other: FieldSet) -> FieldSet:
         against = large.get(step)
         if against is None or step == SELF:
             continue
-        common = _common(node, against)
+        common = _intersect_nodes(node, against)
         if common is not None:
             out[step] = common
     return out
 
 
-def _common(one: Node, other: Node) -> Node | None:
+def _intersect_nodes(one: Node, other: Node) -> Node | None:
     member = is_member(one) and is_member(other)
     children = intersection(one, other)
     if not children:
@@ -116,7 +116,7 @@ def _common(one: Node, other: Node) -> Node | None:
     return {SELF: LEAF, **children} if member else children
 
 
-def paths(fields: FieldSet) -> Iterator[tuple[str, ...]]:
+def iter_paths(fields: FieldSet) -> Iterator[tuple[str, ...]]:
     """Yield every path of a FieldsV1 set as a tuple of keys such as `f:spec`, sorted."""
     for step in sorted(fields):
         node = fields[step]
@@ -124,7 +124,7 @@ def paths(fields: FieldSet) -> Iterator[tuple[str, ...]]:
             continue
         if is_member(node):
             yield (step,)
-        for below in paths(node):
+        for below in iter_paths(node):
             yield (step, *below)
 
 
@@ -139,23 +139,24 @@ def _format_step(step: str) -> str:
         return f".{rest}"
     if kind == "k:":
         keys = orjson.loads(rest)
-        return f"[{','.join(f'{key}={_shown(keys[key])}' for key in sorted(keys))}]"
+        return f"[{','.join(f'{key}={_format_json(keys[key])}' for key in sorted(keys))}]"
     return f"[={rest}]" if kind == "v:" else f"[{rest}]"
 
 
-def _shown(value: Any) -> str:
+def _format_json(value: Any) -> str:
     return orjson.dumps(value).decode()
 
 
 def is_valid(fields: Any) -> bool:
     """Tell whether a value that a client sent is a well-formed `fieldsV1`."""
     return isinstance(fields, dict) and all(
-        isinstance(node, dict) and (not node if step == SELF else _is_step(step) and is_valid(node))
+        isinstance(node, dict)
+        and (not node if step == SELF else _is_valid_path_key(step) and is_valid(node))
         for step, node in fields.items()
     )
 
 
-def _is_step(step: str) -> bool:
+def _is_valid_path_key(step: str) -> bool:
     kind, rest = step[:2], step[2:]
     if kind not in _KINDS:
         return False

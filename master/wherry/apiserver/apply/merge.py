@@ -22,11 +22,11 @@ from wherry.apiserver.apply.fieldset import (
     is_member,
     union,
 )
-from wherry.apiserver.apply.types import Type
-from wherry.apiserver.apply.walk import fields_of, index_list, is_granular, step_of
+from wherry.apiserver.apply.types import MergeType
+from wherry.apiserver.apply.walk import element_path_key, field_set_of, index_list, is_granular
 
 
-def merge(live: Any, config: Any, typ: Type) -> Any:
+def merge(live: Any, config: Any, typ: MergeType) -> Any:
     """Return the value `live` with the applied configuration `config` merged into it."""
     if not live or not is_granular(live, typ):
         return config
@@ -38,12 +38,12 @@ def merge(live: Any, config: Any, typ: Type) -> Any:
         return _merge_lists(live, config, typ)
     out = dict(live)
     for name, value in config.items():
-        below = typ.child(name)
+        below = typ.child_type(name)
         out[name] = value if below is None else merge(live.get(name), value, below)
     return out
 
 
-def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
+def _merge_lists(live: list[Any], config: list[Any], typ: MergeType) -> list[Any]:
     """Merge an applied associative list or set, `config`, into the list `live`.
 
     The elements of `config` come in its order; elements that only `live` has keep their place. An
@@ -56,7 +56,7 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
     coming = iter(wanted.items())
     out: list[Any] = []
 
-    def take_until(stop: str | None) -> None:
+    def merge_items_until(stop: str | None) -> None:
         for step, item in coming:
             first = item[0] if isinstance(item, tuple) else item  # of an admission policy's patch
             out.append(merge(had.get(step), first, typ.element or typ))
@@ -64,16 +64,18 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
                 return
 
     for item in live:
-        step = step_of(item, typ)
+        step = element_path_key(item, typ)
         if step not in wanted:
             out.append(item)
         elif shared and step == shared[0]:
-            take_until(shared.popleft())
-    take_until(None)
+            merge_items_until(shared.popleft())
+    merge_items_until(None)
     return out
 
 
-def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) -> dict[str, Any]:
+def prune(
+    merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: MergeType
+) -> dict[str, Any]:
     """Return `merged` without the fields that the applier gave up and no other manager owns.
 
     A manager that owns anything inside a struct field keeps the whole field alive. So a probe whose
@@ -90,43 +92,47 @@ def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) ->
     if not difference(last, owned):
         return merged
 
-    def held(obj: dict[str, Any]) -> FieldSet:
-        return _with_structs(fields_of(obj, typ), typ)
+    def fields_with_parents(obj: dict[str, Any]) -> FieldSet:
+        return _with_parent_structs(field_set_of(obj, typ), typ)
 
-    def without(fields: FieldSet) -> dict[str, Any]:
+    def merged_without_fields(fields: FieldSet) -> dict[str, Any]:
         # The metadata has the name in it, which nobody owns.
-        left: dict[str, Any] = remove(merged, difference(fields, {"f:metadata": LEAF}), typ)
+        left: dict[str, Any] = remove_fields(merged, difference(fields, {"f:metadata": LEAF}), typ)
         return left
 
-    everything, last = held(merged), _with_structs(last, typ)
-    kept = union(held(without(last)), _with_structs(owned, typ))
-    gone = difference(everything, held(without(difference(everything, kept))))
-    return without(intersection(gone, last))
+    everything, last = fields_with_parents(merged), _with_parent_structs(last, typ)
+    kept = union(fields_with_parents(merged_without_fields(last)), _with_parent_structs(owned, typ))
+    gone = difference(
+        everything, fields_with_parents(merged_without_fields(difference(everything, kept)))
+    )
+    return merged_without_fields(intersection(gone, last))
 
 
-def _with_structs(fields: Node, typ: Type) -> Node:
+def _with_parent_structs(fields: Node, typ: MergeType) -> Node:
     """Return a field set in which each struct field with an owned descendant is owned too."""
     out: Node = {}
     for step, node in fields.items():
         named = step.startswith("f:")
-        below = typ.child(step[2:]) if named else typ.element
-        inner = _with_structs(node, below) if node and below is not None else node
-        out[step] = {SELF: LEAF, **inner} if inner and named and typ.declares(step[2:]) else inner
+        below = typ.child_type(step[2:]) if named else typ.element
+        inner = _with_parent_structs(node, below) if node and below is not None else node
+        out[step] = (
+            {SELF: LEAF, **inner} if inner and named and typ.declares_field(step[2:]) else inner
+        )
     return out
 
 
-def remove(value: Any, fields: Node, typ: Type | None) -> Any:
+def remove_fields(value: Any, fields: Node, typ: MergeType | None) -> Any:
     """Return a value without the fields in a field set; an emptied list or map stays."""
     if typ is None or not is_granular(value, typ):
         return value
     if isinstance(value, dict):
         return {
-            name: item if node is None else remove(item, node, typ.child(name))
+            name: item if node is None else remove_fields(item, node, typ.child_type(name))
             for name, item in value.items()
             if (node := fields.get(f"f:{name}")) is None or not is_member(node)
         }
     return [
-        item if node is None else remove(item, node, typ.element)
+        item if node is None else remove_fields(item, node, typ.element)
         for item in value
-        if (node := fields.get(step_of(item, typ) or "")) is None or not is_member(node)
+        if (node := fields.get(element_path_key(item, typ) or "")) is None or not is_member(node)
     ]

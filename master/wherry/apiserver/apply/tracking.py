@@ -24,11 +24,17 @@ from msgspec.structs import replace
 
 from wherry.api import Object
 from wherry.apiserver.apply import entries, upgrade
-from wherry.apiserver.apply.entries import APPLY, UPDATE, Managed, Manager, Owned
-from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, union, without_trees
-from wherry.apiserver.apply.merge import merge, prune, remove
-from wherry.apiserver.apply.types import Type, type_of
-from wherry.apiserver.apply.walk import Changes, changes, configured
+from wherry.apiserver.apply.entries import APPLY, UPDATE, FieldManager, Managed, ManagedFieldsEntry
+from wherry.apiserver.apply.fieldset import (
+    FieldSet,
+    difference,
+    intersection,
+    union,
+    without_subtrees,
+)
+from wherry.apiserver.apply.merge import merge, prune, remove_fields
+from wherry.apiserver.apply.types import MergeType, merge_type_of
+from wherry.apiserver.apply.walk import FieldChanges, configured_fields, diff_fields
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Conversion
@@ -38,14 +44,14 @@ BEFORE_FIRST_APPLY = "before-first-apply"
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class ApplyResult:
     """The result of a server-side apply: the merged object and its `managedFields`."""
 
     object: Object
     managed: list[entries.Entry]
 
 
-class Tracker(msgspec.Struct, frozen=True):
+class ManagedFieldsTracker(msgspec.Struct, frozen=True):
     """Computes `managedFields` for the create, update or apply of one request.
 
     Attributes:
@@ -67,24 +73,26 @@ class Tracker(msgspec.Struct, frozen=True):
     unowned: FieldSet | None = None
 
     @property
-    def _type(self) -> Type:
-        return type_of(self.gvk, self.custom)
+    def _type(self) -> MergeType:
+        return merge_type_of(self.gvk, self.custom)
 
     @property
-    def _version(self) -> str:
+    def _api_version(self) -> str:
         group, version, _ = self.gvk
         return f"{group}/{version}" if group else version
 
-    def _manager(self, operation: str, name: str = "", *, bare: bool = False) -> Manager:
+    def _field_manager(self, operation: str, name: str = "", *, bare: bool = False) -> FieldManager:
         subresource = "" if bare else self.subresource
-        return Manager(name or self.manager, operation, self._version, subresource)
+        return FieldManager(name or self.manager, operation, self._api_version, subresource)
 
-    def created(self, obj: Object) -> list[entries.Entry]:
+    def fields_after_create(self, obj: Object) -> list[entries.Entry]:
         """Return `managedFields` for a new object: one manager that owns all its fields."""
-        fields = self._changes({}, obj, self._version).changed
-        return entries.encode({(): Owned(self._manager(UPDATE), fields, self.now)})  # type: ignore[dict-item]
+        fields = self._changes_in_version({}, obj, self._api_version).changed
+        return entries.encode(
+            {(): ManagedFieldsEntry(self._field_manager(UPDATE), fields, self.now)}
+        )  # type: ignore[dict-item]
 
-    def updated(self, old: Object, new: Object, sent: Any) -> list[entries.Entry]:
+    def fields_after_update(self, old: Object, new: Object, sent: Any) -> list[entries.Entry]:
         """Return the `managedFields` of an object after an update.
 
         Args:
@@ -97,23 +105,25 @@ class Tracker(msgspec.Struct, frozen=True):
         if not self.subresource and sent is not None and sent != had:
             if entries.is_reset(sent):
                 return []
-            if entries.valid(sent):
+            if entries.is_well_formed(sent):
                 had = sent
         if not had:
             return []
-        diff = self._changes(old, new, self._version)
+        diff = self._changes_in_version(old, new, self._api_version)
         if not diff.changed and not diff.removed:
             return had
         managed = entries.decode(had) or {}
-        managed = _without(managed, diff, self._in_other_version(managed, old, new))
+        managed = _without_changed_fields(
+            managed, diff, self._changes_by_other_version(managed, old, new)
+        )
         if diff.changed:
-            me = self._manager(UPDATE)
+            me = self._field_manager(UPDATE)
             mine = managed.get(me.identity)
             fields = union(mine.fields, diff.changed) if mine else diff.changed
-            managed[me.identity] = Owned(me, fields, self.now)
-        return entries.encode(entries.cap(managed))
+            managed[me.identity] = ManagedFieldsEntry(me, fields, self.now)
+        return entries.encode(entries.cap_update_managers(managed))
 
-    def apply(self, live: Object, config: Object, *, force: bool) -> Applied:
+    def apply(self, live: Object, config: Object, *, force: bool) -> ApplyResult:
         """Server-side apply `config` to the object `live`.
 
         `config` must have passed `problems`. `live` is `{"metadata": {}}` if the object does not
@@ -123,55 +133,59 @@ class Tracker(msgspec.Struct, frozen=True):
             ConflictError: other managers own fields that `config` changes, and `force` is false.
         """
         typ = self._type
-        managed = self._managed(live)
-        me = self._manager(APPLY)
+        managed = self._current_managers(live)
+        me = self._field_manager(APPLY)
         last = managed.get(me.identity)
-        fields = without_trees(configured(config, typ), self.unowned or {})
-        mine = Owned(me, fields, last.time if last else "")
+        fields = without_subtrees(configured_fields(config, typ), self.unowned or {})
+        mine = ManagedFieldsEntry(me, fields, last.time if last else "")
         managed[me.identity] = mine
-        shown = self._shown(live, self._version)
+        shown = self._to_served_version(live, self._api_version)
         merged = merge(shown, config, typ)
         if last is not None:
             owned: FieldSet = {}
             for each in managed.values():
-                owned = union(owned, self._converted(each, live))
-            merged = prune(merged, self._converted(last, live), owned, typ)
-        diff = self._ownable(changes(shown, merged, typ, exact=self.custom is not None))
-        merged = self._stored(merged, self._version)
+                owned = union(owned, self._convert_field_set(each, live))
+            merged = prune(merged, self._convert_field_set(last, live), owned, typ)
+        diff = self._ownable_changes(diff_fields(shown, merged, typ, exact=self.custom is not None))
+        merged = self._to_storage_version(merged, self._api_version)
         others = {i: o for i, o in managed.items() if i != me.identity}
-        elsewhere = self._in_other_version(others, live, merged)
+        elsewhere = self._changes_by_other_version(others, live, merged)
         if not force:
             self._check_conflicts(others, diff, elsewhere, shown)
         touched = diff.changed or diff.removed
-        after = _without(others, diff, elsewhere) if touched else others
+        after = _without_changed_fields(others, diff, elsewhere) if touched else others
         if touched or last is None or last.fields != mine.fields:
             mine = replace(mine, time=self.now)
         after[me.identity] = mine
-        if self._is_kubectl and upgrade.last_applied(live):
+        if self._is_kubectl and upgrade.last_applied_annotation(live):
             merged = upgrade.with_last_applied(merged, config)
-        return Applied(merged, entries.encode(after))
+        return ApplyResult(merged, entries.encode(after))
 
     @property
     def _is_kubectl(self) -> bool:
         return self.manager == upgrade.KUBECTL and not self.subresource
 
-    def _managed(self, live: Object) -> Managed:
+    def _current_managers(self, live: Object) -> Managed:
         managed = entries.decode(live["metadata"].get("managedFields") or []) or {}
         if not managed:
-            before = self._changes({}, live, self._version).changed if live["metadata"] else {}
+            before = (
+                self._changes_in_version({}, live, self._api_version).changed
+                if live["metadata"]
+                else {}
+            )
             if before:
-                first = self._manager(UPDATE, BEFORE_FIRST_APPLY, bare=True)
-                managed[first.identity] = Owned(first, before, self.now)
+                first = self._field_manager(UPDATE, BEFORE_FIRST_APPLY, bare=True)
+                managed[first.identity] = ManagedFieldsEntry(first, before, self.now)
         return managed
 
     def _check_conflicts(
-        self, others: Managed, diff: Changes, elsewhere: dict[str, Changes], live: Object
+        self, others: Managed, diff: FieldChanges, elsewhere: dict[str, FieldChanges], live: Object
     ) -> None:
         if not diff.changed:
             return
         allowed: FieldSet = {}
-        if self._is_kubectl and upgrade.last_applied(live):
-            allowed = upgrade.unchanged_since(live, self._type)
+        if self._is_kubectl and upgrade.last_applied_annotation(live):
+            allowed = upgrade.unchanged_last_applied_fields(live, self._type)
         found = []
         for owned in others.values():
             changed = elsewhere.get(owned.manager.api_version, diff).changed
@@ -179,66 +193,74 @@ class Tracker(msgspec.Struct, frozen=True):
             if both:
                 found.append(replace(owned, fields=both))
         if found:
-            raise entries.conflict(found)
+            raise entries.apply_conflict_error(found)
 
-    def _ownable(self, diff: Changes) -> Changes:
+    def _ownable_changes(self, diff: FieldChanges) -> FieldChanges:
         if self.unowned is None:
             return diff
-        return Changes(
-            *(without_trees(each, self.unowned) for each in (diff.changed, diff.removed))
+        return FieldChanges(
+            *(without_subtrees(each, self.unowned) for each in (diff.changed, diff.removed))
         )
 
     # -- versions ---------------------------------------------------------------------------
 
-    def _changes(self, old: Object, new: Object, version: str) -> Changes:
+    def _changes_in_version(self, old: Object, new: Object, version: str) -> FieldChanges:
         """Return the fields that differ between two stored objects, as seen in `version`."""
         if self.conversion is not None:
-            old, new = self._shown(old, version), self._shown(new, version)
-        diff = changes(old, new, self._type_in(version), exact=self.custom is not None)
-        return self._ownable(diff)
+            old, new = self._to_served_version(old, version), self._to_served_version(new, version)
+        diff = diff_fields(old, new, self._type_in_version(version), exact=self.custom is not None)
+        return self._ownable_changes(diff)
 
-    def _in_other_version(self, managed: Managed, old: Object, new: Object) -> dict[str, Changes]:
+    def _changes_by_other_version(
+        self, managed: Managed, old: Object, new: Object
+    ) -> dict[str, FieldChanges]:
         """Return the changed fields in each other API version that a manager has used.
 
         The result is keyed by apiVersion, and is empty for a kind with only one version.
         """
         if self.conversion is None:
             return {}
-        versions = {owned.manager.api_version for owned in managed.values()} - {self._version}
-        return {version: self._changes(old, new, version) for version in versions}
+        versions = {owned.manager.api_version for owned in managed.values()} - {self._api_version}
+        return {version: self._changes_in_version(old, new, version) for version in versions}
 
-    def _converted(self, owned: Owned, live: Object) -> FieldSet:
+    def _convert_field_set(self, owned: ManagedFieldsEntry, live: Object) -> FieldSet:
         """Convert a manager's field set to the request's API version.
 
         The fields are removed from `live`, and the result is compared with `live` in that version.
         """
         version = owned.manager.api_version
-        if self.conversion is None or version == self._version:
+        if self.conversion is None or version == self._api_version:
             return owned.fields
-        rest = remove(self._shown(live, version), owned.fields, self._type_in(version))
-        diff = self._changes(live, self._stored(rest, version), self._version)
+        rest = remove_fields(
+            self._to_served_version(live, version), owned.fields, self._type_in_version(version)
+        )
+        diff = self._changes_in_version(
+            live, self._to_storage_version(rest, version), self._api_version
+        )
         return union(diff.changed, diff.removed)
 
-    def _type_in(self, version: str) -> Type:
+    def _type_in_version(self, version: str) -> MergeType:
         if self.conversion is None:
             return self._type
         shown = self.conversion.kind
         kind = shown if version == shown.api_version else self.conversion.stored
-        return type_of((kind.group, kind.version, kind.kind))
+        return merge_type_of((kind.group, kind.version, kind.kind))
 
-    def _shown(self, obj: Object, version: str) -> Object:
+    def _to_served_version(self, obj: Object, version: str) -> Object:
         if self.conversion is None or version != self.conversion.kind.api_version:
             return obj
-        shown = self.conversion.shown_object(obj)
+        shown = self.conversion.to_served_object(obj)
         return {name: value for name, value in shown.items() if name != "status" or name in obj}
 
-    def _stored(self, obj: Object, version: str) -> Object:
+    def _to_storage_version(self, obj: Object, version: str) -> Object:
         if self.conversion is None or version != self.conversion.kind.api_version:
             return obj
-        return self.conversion.stored_object(normalize(self.conversion.kind, obj, "Ignore")[0])
+        return self.conversion.to_stored_object(normalize(self.conversion.kind, obj, "Ignore")[0])
 
 
-def _without(managed: Managed, diff: Changes, elsewhere: dict[str, Changes]) -> Managed:
+def _without_changed_fields(
+    managed: Managed, diff: FieldChanges, elsewhere: dict[str, FieldChanges]
+) -> Managed:
     """Return the managers without the changed and removed fields; empty managers are dropped.
 
     `elsewhere` has the same change in other API versions, for the managers that used those.

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from wherry.apiserver.apply.fieldset import format_path
-from wherry.apiserver.apply.types import LEAF, SCALARS, Shape, Type, type_of
-from wherry.apiserver.apply.walk import step_of
+from wherry.apiserver.apply.types import LEAF, SCALARS, MergeShape, MergeType, merge_type_of
+from wherry.apiserver.apply.walk import element_path_key
 from wherry.apiserver.bodies.go import go_syntax, go_type, go_value
 from wherry.kinds.catalogue import get_schema
 from wherry.kinds.custom.structural import PRESERVE
@@ -20,20 +20,26 @@ from wherry.kinds.schema import GVK
 _MAX_PROBLEMS = 100
 
 
-def problems(config: Any, gvk: GVK, custom: CustomVersion | None = None) -> list[str]:
+def find_schema_errors(config: Any, gvk: GVK, custom: CustomVersion | None = None) -> list[str]:
     """Return the schema errors of an applied configuration as `path: why`, at most 100."""
-    schema = custom.published if custom else {"$ref": get_schema().definitions.name(gvk)}
-    found = _Walk().struct(config, schema, type_of(gvk, custom), "")
+    schema = (
+        custom.published_schema
+        if custom
+        else {"$ref": get_schema().definitions.definition_name(gvk)}
+    )
+    found = _TypeChecker().check_value(config, schema, merge_type_of(gvk, custom), "")
     return [text for _, text in zip(range(_MAX_PROBLEMS), found, strict=False)]
 
 
-class _Walk:
+class _TypeChecker:
     """Walks an applied configuration along its schema, and collects the type errors."""
 
     def __init__(self) -> None:
         self._definitions = get_schema().definitions
 
-    def struct(self, value: Any, schema: dict[str, Any], typ: Type, path: str) -> Iterator[str]:
+    def check_value(
+        self, value: Any, schema: dict[str, Any], typ: MergeType, path: str
+    ) -> Iterator[str]:
         """Yield the type errors of `value`, which is at `path`, against a schema of any type."""
         if value is None:
             return
@@ -41,16 +47,18 @@ class _Walk:
             if isinstance(value, dict | list):
                 yield f"{path}: expected any scalar, got &{{{go_value(value)}}}"
             return
-        resolved = self._definitions.resolve(schema)
+        resolved = self._definitions.resolve_ref(schema)
         kind = resolved.get("type")
         if "properties" in resolved or kind == "object":
-            yield from self._map(value, resolved, typ, path)
+            yield from self._check_map(value, resolved, typ, path)
         elif kind == "array":
-            yield from self._list(value, resolved["items"], typ, path)
-        elif kind is not None and (why := _mismatch(value, kind)):
+            yield from self._check_list(value, resolved["items"], typ, path)
+        elif kind is not None and (why := _scalar_type_error(value, kind)):
             yield f"{path}: {why}"
 
-    def _map(self, value: Any, schema: dict[str, Any], typ: Type, path: str) -> Iterator[str]:
+    def _check_map(
+        self, value: Any, schema: dict[str, Any], typ: MergeType, path: str
+    ) -> Iterator[str]:
         if not isinstance(value, dict):
             yield f"{path}: expected map, got &{{{go_value(value)}}}"
             return
@@ -60,31 +68,35 @@ class _Walk:
             if below is None and fields and not schema.get(PRESERVE):
                 yield f"{path}.{name}: field not declared in schema"
             elif isinstance(below, dict):
-                yield from self.struct(item, below, typ.child(name) or LEAF, f"{path}.{name}")
+                yield from self.check_value(
+                    item, below, typ.child_type(name) or LEAF, f"{path}.{name}"
+                )
 
-    def _list(self, value: Any, items: dict[str, Any], typ: Type, path: str) -> Iterator[str]:
+    def _check_list(
+        self, value: Any, items: dict[str, Any], typ: MergeType, path: str
+    ) -> Iterator[str]:
         if not isinstance(value, list):
             yield f"{path}: expected list, got &{{{go_value(value)}}}"
             return
-        associative = typ.shape in (Shape.KEYED, Shape.SET)
+        associative = typ.shape in (MergeShape.KEYED, MergeShape.SET)
         seen = set()
         for index, item in enumerate(value):
             step: str | None = f"i:{index}"
             if associative:
-                step = step_of(item, typ)
+                step = element_path_key(item, typ)
                 if step is None:
-                    yield f"{path}: element {index}: {_keyless(item, typ)}"
+                    yield f"{path}: element {index}: {_missing_key_message(item, typ)}"
                     continue
                 if step in seen:
                     yield f"{path}: duplicate entries for key {format_path((step,))}"
                 seen.add(step)
             below = typ.element or LEAF
-            yield from self.struct(item, items, below, f"{path}{format_path((step or '',))}")
+            yield from self.check_value(item, items, below, f"{path}{format_path((step or '',))}")
 
 
-def _keyless(item: Any, typ: Type) -> str:
+def _missing_key_message(item: Any, typ: MergeType) -> str:
     """Return the error message for an element of an associative list that has no usable key."""
-    if typ.shape is Shape.SET:
+    if typ.shape is MergeShape.SET:
         return "associative list without keys has an element that's a map type"
     if item is None:
         return "associative list with keys may not have a null element"
@@ -97,7 +109,7 @@ def _keyless(item: Any, typ: Type) -> str:
     )
 
 
-def _mismatch(value: Any, kind: str) -> str:
+def _scalar_type_error(value: Any, kind: str) -> str:
     """Return the error if `value` is not of the OpenAPI scalar type `kind`, else ""."""
     number = isinstance(value, int | float) and not isinstance(value, bool)
     match kind:

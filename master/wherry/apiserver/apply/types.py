@@ -22,7 +22,7 @@ from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK, Definitions
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
-from wherry.kinds.schema.zeros import get_zeros
+from wherry.kinds.schema.zeros import get_zero_table
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """The types that server-side apply treats as scalars of any JSON type."""
@@ -36,7 +36,7 @@ _KEY_DEFAULTS = {
 zero value."""
 
 
-class Shape(Enum):
+class MergeShape(Enum):
     """How server-side apply merges a value: as a whole, by field, by key, or as a set."""
 
     LEAF = auto()
@@ -49,14 +49,14 @@ class Shape(Enum):
 
 
 @dataclass(slots=True, eq=False)
-class Type:
+class MergeType:
     """The server-side apply type of a value: its shape, element type and list keys.
 
     The types of a struct's fields are compiled from the schema at first use.
     """
 
-    shape: Shape
-    element: "Type | None" = None
+    shape: MergeShape
+    element: "MergeType | None" = None
     """The type of the elements of a map, keyed list or set, or of a struct's preserved unknown
     fields."""
     keys: tuple[str, ...] = ()
@@ -64,128 +64,146 @@ class Type:
     by_value: frozenset[str] = frozenset()
     """Fields that Go's struct holds by value: they always exist, so no manager owns their
     creation."""
-    fields: dict[str, "Type | None"] = field(default_factory=dict)
+    fields: dict[str, "MergeType | None"] = field(default_factory=dict)
     _properties: dict[str, Any] = field(default_factory=dict)
-    _compiler: "_Compiler | None" = None
+    _compiler: "_TypeCompiler | None" = None
 
-    def child(self, name: str) -> "Type | None":
+    def child_type(self, name: str) -> "MergeType | None":
         """Return the type of a field or key, None if there is no such field."""
-        if self.shape is not Shape.STRUCT:
+        if self.shape is not MergeShape.STRUCT:
             return self.element
         found = self.fields.get(name)
         if found is None and name in self._properties and self._compiler is not None:
-            found = self.fields[name] = self._compiler.type_of(self._properties[name])
+            found = self.fields[name] = self._compiler.compile_schema(self._properties[name])
         return found or self.element
 
-    def declares(self, name: str) -> bool:
+    def declares_field(self, name: str) -> bool:
         """Tell whether `name` is a field that the struct's schema declares, and not a map key."""
         return name in self._properties
 
 
-LEAF = Type(Shape.LEAF)
-DEDUCED = Type(Shape.DEDUCED)
+LEAF = MergeType(MergeShape.LEAF)
+DEDUCED = MergeType(MergeShape.DEDUCED)
 DEDUCED.element = DEDUCED
 
 
-class _Compiler:
+class _TypeCompiler:
     def __init__(self, definitions: Definitions) -> None:
         self._definitions = definitions
-        self._named: dict[str, Type] = {}
+        self._named: dict[str, MergeType] = {}
 
-    def named(self, name: str) -> Type:
+    def compile_definition(self, name: str) -> MergeType:
         found = self._named.get(name)
         if found is None:
             definition = self._definitions.types.get(name, {})
-            found = LEAF if name in SCALARS or name == _RAW else self._struct(name, definition)
+            found = (
+                LEAF if name in SCALARS or name == _RAW else self._compile_struct(name, definition)
+            )
             self._named[name] = found
         return found
 
-    def _struct(self, name: str, definition: dict[str, Any]) -> Type:
+    def _compile_struct(self, name: str, definition: dict[str, Any]) -> MergeType:
         if definition.get("x-kubernetes-map-type") == "atomic":
             return LEAF
         properties = definition.get("properties")
         if not properties:
-            return self.type_of(definition)
-        by_value = frozenset(get_zeros().of(name).written or {"metadata"} & properties.keys())
-        return Type(Shape.STRUCT, by_value=by_value, _properties=properties, _compiler=self)
+            return self.compile_schema(definition)
+        by_value = frozenset(
+            get_zero_table().for_type(name).written or {"metadata"} & properties.keys()
+        )
+        return MergeType(
+            MergeShape.STRUCT, by_value=by_value, _properties=properties, _compiler=self
+        )
 
-    def type_of(self, schema: dict[str, Any]) -> Type:
+    def compile_schema(self, schema: dict[str, Any]) -> MergeType:
         if schema.get("x-kubernetes-map-type") == "atomic":
             return LEAF
         if "$ref" in schema and schema.get("x-kubernetes-map-type") == "granular":
             name = schema["$ref"]  # a volume's claimRef, whose type is atomic elsewhere
-            return self._struct(
+            return self._compile_struct(
                 name, self._definitions.types[name] | {"x-kubernetes-map-type": None}
             )
         if "$ref" in schema:
-            return self.named(schema["$ref"])
+            return self.compile_definition(schema["$ref"])
         kind = schema.get("type")
         if kind == "array":
-            return self._list(schema)
+            return self._compile_list(schema)
         if kind == "object" or "properties" in schema:
-            return self._object(schema)
+            return self._compile_object(schema)
         return LEAF if kind else DEDUCED
 
-    def _object(self, schema: dict[str, Any]) -> Type:
+    def _compile_object(self, schema: dict[str, Any]) -> MergeType:
         """Compile an inline object schema: a map, or an unnamed struct of a custom resource."""
         values, properties = schema.get("additionalProperties"), schema.get("properties")
         if not properties:
-            return Type(Shape.MAP, self.type_of(values)) if isinstance(values, dict) else DEDUCED
-        return Type(
-            Shape.STRUCT,
+            return (
+                MergeType(MergeShape.MAP, self.compile_schema(values))
+                if isinstance(values, dict)
+                else DEDUCED
+            )
+        return MergeType(
+            MergeShape.STRUCT,
             DEDUCED if values or schema.get(PRESERVE) else None,
             by_value=frozenset(name for name, each in properties.items() if "$ref" in each),
             _properties=properties,
             _compiler=self,
         )
 
-    def _list(self, schema: dict[str, Any]) -> Type:
-        listed, merges = schema.get("x-kubernetes-list-type"), _merges(schema)
+    def _compile_list(self, schema: dict[str, Any]) -> MergeType:
+        listed, merges = schema.get("x-kubernetes-list-type"), _has_merge_strategy(schema)
         keys = tuple(schema.get("x-kubernetes-list-map-keys", ()))
         if listed is None and merges:
             key = schema.get("x-kubernetes-patch-merge-key")
             listed, keys = ("map", (key,)) if key else ("set", ())
         if listed == "map" and keys:
             items = schema["items"]
-            return Type(
-                Shape.KEYED, self.type_of(items), tuple(sorted(keys)), self._defaults(items)
+            return MergeType(
+                MergeShape.KEYED,
+                self.compile_schema(items),
+                tuple(sorted(keys)),
+                self._key_defaults(items),
             )
-        return Type(Shape.SET, LEAF) if listed == "set" else LEAF
+        return MergeType(MergeShape.SET, LEAF) if listed == "set" else LEAF
 
-    def _defaults(self, items: dict[str, Any]) -> dict[str, Any]:
+    def _key_defaults(self, items: dict[str, Any]) -> dict[str, Any]:
         """Return the default values for the key fields that an associative list's element omits."""
-        properties, name = self._definitions.resolve(items).get("properties", {}), items.get("$ref")
+        properties, name = (
+            self._definitions.resolve_ref(items).get("properties", {}),
+            items.get("$ref"),
+        )
         if name is None:
             return {key: each.get("default") for key, each in properties.items()}
-        written = get_zeros().of(name).written
+        written = get_zero_table().for_type(name).written
         zeros = {
             key: 0 if properties.get(key, {}).get("type") == "integer" else "" for key in written
         }
         return zeros | _KEY_DEFAULTS.get(name, {})
 
 
-def _merges(schema: dict[str, Any]) -> bool:
+def _has_merge_strategy(schema: dict[str, Any]) -> bool:
     return "merge" in schema.get("x-kubernetes-patch-strategy", "").split(",")
 
 
 @cache
-def _compiler() -> _Compiler:
-    return _Compiler(get_schema().definitions)
+def _shared_compiler() -> _TypeCompiler:
+    return _TypeCompiler(get_schema().definitions)
 
 
-_CUSTOM: WeakKeyDictionary[CustomVersion, Type] = WeakKeyDictionary()
+_CUSTOM: WeakKeyDictionary[CustomVersion, MergeType] = WeakKeyDictionary()
 
 
-def type_of(gvk: GVK, custom: CustomVersion | None = None) -> Type:
+def merge_type_of(gvk: GVK, custom: CustomVersion | None = None) -> MergeType:
     """Return the server-side apply type of a kind; `DEDUCED` if the kind has no schema."""
     if custom is None:
-        return _built_in(gvk)
+        return _builtin_merge_type(gvk)
     if custom not in _CUSTOM:  # an object is never atomic as a whole: it has metadata
-        _CUSTOM[custom] = _compiler().type_of(custom.published | {"x-kubernetes-map-type": None})
+        _CUSTOM[custom] = _shared_compiler().compile_schema(
+            custom.published_schema | {"x-kubernetes-map-type": None}
+        )
     return _CUSTOM[custom]
 
 
 @cache
-def _built_in(gvk: GVK) -> Type:
-    name = get_schema().definitions.name(gvk)
-    return DEDUCED if name is None else _compiler().named(name)
+def _builtin_merge_type(gvk: GVK) -> MergeType:
+    name = get_schema().definitions.definition_name(gvk)
+    return DEDUCED if name is None else _shared_compiler().compile_definition(name)

@@ -11,30 +11,30 @@ from typing import Any
 import orjson
 
 from wherry.apiserver.apply.fieldset import FieldSet, difference
-from wherry.apiserver.apply.types import Type
-from wherry.apiserver.apply.walk import changes, configured
+from wherry.apiserver.apply.types import MergeType
+from wherry.apiserver.apply.walk import configured_fields, diff_fields
 
 ANNOTATION = "kubectl.kubernetes.io/last-applied-configuration"
 KUBECTL = "kubectl"
 MAX_ANNOTATIONS_BYTES = 256 * 1024
 
 
-def last_applied(obj: dict[str, Any]) -> str:
+def last_applied_annotation(obj: dict[str, Any]) -> str:
     """Return the object's `last-applied-configuration` annotation, "" if it has none."""
     text = ((obj.get("metadata") or {}).get("annotations") or {}).get(ANNOTATION)
     return text if isinstance(text, str) else ""
 
 
-def unchanged_since(obj: dict[str, Any], typ: Type) -> FieldSet:
+def unchanged_last_applied_fields(obj: dict[str, Any], typ: MergeType) -> FieldSet:
     """Return the fields of the last-applied annotation whose values `obj` still has."""
     try:
-        config = orjson.loads(last_applied(obj))
+        config = orjson.loads(last_applied_annotation(obj))
     except orjson.JSONDecodeError:
         return {}
     if not isinstance(config, dict) or not isinstance(config.get("metadata"), dict):
         return {}
-    since = changes(config, obj, typ)
-    fields = difference(configured(config, typ), since.changed)
+    since = diff_fields(config, obj, typ)
+    fields = difference(configured_fields(config, typ), since.changed)
     return difference(fields, since.removed)
 
 
@@ -44,13 +44,13 @@ def with_last_applied(obj: dict[str, Any], config: dict[str, Any]) -> dict[str, 
     The annotation is removed if the annotations would exceed their size limit.
     """
     metadata = obj["metadata"]
-    annotations = {**metadata["annotations"], ANNOTATION: _written(config)}
+    annotations = {**metadata["annotations"], ANNOTATION: _encode_last_applied(config)}
     if sum(len(k) + len(v) for k, v in annotations.items()) > MAX_ANNOTATIONS_BYTES:
         del annotations[ANNOTATION]
     return {**obj, "metadata": {**metadata, "annotations": annotations}}
 
 
-def _written(config: dict[str, Any]) -> str:
+def _encode_last_applied(config: dict[str, Any]) -> str:
     metadata = config["metadata"]
     annotations = {k: v for k, v in (metadata.get("annotations") or {}).items() if k != ANNOTATION}
     shown = {**config, "metadata": {**metadata, "annotations": annotations}}

@@ -16,8 +16,8 @@ import msgspec
 import orjson
 
 from wherry.apiserver.apply.fieldset import LEAF, SELF, FieldSet, Node
-from wherry.apiserver.apply.types import Shape, Type
-from wherry.kinds.custom.validation import same
+from wherry.apiserver.apply.types import MergeShape, MergeType
+from wherry.kinds.custom.validation import json_equal
 
 _STRIPPED = frozenset(
     {
@@ -38,14 +38,14 @@ _ABSENT: Any = object()
 """Stands for a missing field, because None is JSON's null."""
 
 
-class Changes(msgspec.Struct, frozen=True):
+class FieldChanges(msgspec.Struct, frozen=True):
     """The field paths that a write set to a new value (`changed`), and those it `removed`."""
 
     changed: FieldSet
     removed: FieldSet
 
 
-def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
+def element_keys(item: Any, typ: MergeType) -> dict[str, Any] | None:
     """Return the keys of an element of a keyed list, defaults filled in; None if it has none."""
     if not isinstance(item, dict):
         return None
@@ -59,15 +59,15 @@ def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
     return found or None
 
 
-def step_of(item: Any, typ: Type) -> str | None:
+def element_path_key(item: Any, typ: MergeType) -> str | None:
     """Return the FieldsV1 key (`k:` or `v:`) of a list element; None if it has no usable key."""
-    if typ.shape is Shape.SET:
+    if typ.shape is MergeShape.SET:
         return None if isinstance(item, _CONTAINERS) else f"v:{orjson.dumps(item).decode()}"
-    keys = key_of(item, typ)
+    keys = element_keys(item, typ)
     return None if keys is None else f"k:{orjson.dumps(keys).decode()}"
 
 
-def index_list(items: list[Any], typ: Type) -> dict[str, Any]:
+def index_list(items: list[Any], typ: MergeType) -> dict[str, Any]:
     """Return the elements of an associative list or set by their FieldsV1 key (`k:` or `v:`).
 
     Elements with the same key, such as two `env` entries of one name, are grouped in a tuple. Such
@@ -75,7 +75,7 @@ def index_list(items: list[Any], typ: Type) -> dict[str, Any]:
     """
     found: dict[str, Any] = {}
     for item in items:
-        step = step_of(item, typ)
+        step = element_path_key(item, typ)
         if step in found:
             first = found[step]
             found[step] = (*first, item) if isinstance(first, tuple) else (first, item)
@@ -84,53 +84,57 @@ def index_list(items: list[Any], typ: Type) -> dict[str, Any]:
     return found
 
 
-def _is_struct(value: Any, typ: Type) -> bool:
-    return isinstance(value, dict) and typ.shape in (Shape.STRUCT, Shape.MAP, Shape.DEDUCED)
+def _is_struct(value: Any, typ: MergeType) -> bool:
+    return isinstance(value, dict) and typ.shape in (
+        MergeShape.STRUCT,
+        MergeShape.MAP,
+        MergeShape.DEDUCED,
+    )
 
 
-def _is_elements(value: Any, typ: Type) -> bool:
-    return isinstance(value, list) and typ.shape in (Shape.KEYED, Shape.SET)
+def _is_associative_list(value: Any, typ: MergeType) -> bool:
+    return isinstance(value, list) and typ.shape in (MergeShape.KEYED, MergeShape.SET)
 
 
-def is_granular(value: Any, typ: Type) -> bool:
+def is_granular(value: Any, typ: MergeType) -> bool:
     """Tell whether a value's fields or elements can have separate managers (it is not atomic)."""
-    return _is_struct(value, typ) or _is_elements(value, typ)
+    return _is_struct(value, typ) or _is_associative_list(value, typ)
 
 
 # -- configurations -----------------------------------------------------------------------------
 
 
-def configured(config: dict[str, Any], typ: Type) -> FieldSet:
+def configured_fields(config: dict[str, Any], typ: MergeType) -> FieldSet:
     """Return the fields that an applied configuration sets, without unowned ones like `kind`."""
-    return _strip(fields_of(config, typ))
+    return _strip_unowned_fields(field_set_of(config, typ))
 
 
-def fields_of(obj: dict[str, Any], typ: Type) -> FieldSet:
+def field_set_of(obj: dict[str, Any], typ: MergeType) -> FieldSet:
     """Return the field set that applying `obj` would claim, including `kind` and `metadata`."""
-    return _said(obj, typ) or {}
+    return _field_set_below(obj, typ) or {}
 
 
-def _said(value: Any, typ: Type) -> Node | None:
+def _field_set_below(value: Any, typ: MergeType) -> Node | None:
     """Return the field set below a value of an applied configuration; None if there is none."""
     if _is_struct(value, typ):
-        return _said_fields(value, typ)
-    if _is_elements(value, typ) and typ.element is not None:
+        return _struct_field_set(value, typ)
+    if _is_associative_list(value, typ) and typ.element is not None:
         element = typ.element
         found = index_list(value, typ).items()
-        return {step: _with_self(_said(item, element)) for step, item in found} or None
+        return {step: _with_self(_field_set_below(item, element)) for step, item in found} or None
     return LEAF
 
 
-def _said_fields(value: dict[str, Any], typ: Type) -> Node | None:
+def _struct_field_set(value: dict[str, Any], typ: MergeType) -> Node | None:
     if not value:
         return LEAF
     out: Node = {}
     for name, item in value.items():
-        below = typ.child(name)
+        below = typ.child_type(name)
         if below is None:
             continue
-        node = _said(item, below)
-        if not typ.declares(name):
+        node = _field_set_below(item, below)
+        if not typ.declares_field(name):
             node = _with_self(node)
         if node is not None:
             out[f"f:{name}"] = node
@@ -141,7 +145,7 @@ def _with_self(node: Node | None) -> Node:
     return {SELF: LEAF, **node} if node else LEAF
 
 
-def _strip(fields: FieldSet) -> FieldSet:
+def _strip_unowned_fields(fields: FieldSet) -> FieldSet:
     """Remove the fields that no manager owns, such as `kind` and `metadata.uid`."""
     out = {step: node for step, node in fields.items() if step[2:] not in _UNOWNED}
     if metadata := out.pop("f:metadata", None):
@@ -154,7 +158,9 @@ def _strip(fields: FieldSet) -> FieldSet:
 # -- writes -------------------------------------------------------------------------------------
 
 
-def changes(old: dict[str, Any], new: dict[str, Any], typ: Type, *, exact: bool = False) -> Changes:
+def diff_fields(
+    old: dict[str, Any], new: dict[str, Any], typ: MergeType, *, exact: bool = False
+) -> FieldChanges:
     """Return the fields changed and removed from `old` to `new`, except unowned metadata.
 
     With `exact`, `true` and 1 count as different.
@@ -162,12 +168,12 @@ def changes(old: dict[str, Any], new: dict[str, Any], typ: Type, *, exact: bool 
     changed: Node = {}
     removed: Node = {}
     walk = _Comparison(_differs if exact else ne)
-    walk.fields(_owned_part(old), _owned_part(new), typ, changed, removed)
-    return Changes(changed, removed)
+    walk.compare_fields(_owned_part(old), _owned_part(new), typ, changed, removed)
+    return FieldChanges(changed, removed)
 
 
 def _differs(one: Any, other: Any) -> bool:
-    return not same(one, other)
+    return not json_equal(one, other)
 
 
 def _owned_part(obj: dict[str, Any]) -> dict[str, Any]:
@@ -183,8 +189,8 @@ class _Comparison:
     def __init__(self, differs: Callable[[Any, Any], bool]) -> None:
         self._differs = differs
 
-    def fields(
-        self, old: dict[str, Any], new: dict[str, Any], typ: Type, changed: Node, removed: Node
+    def compare_fields(
+        self, old: dict[str, Any], new: dict[str, Any], typ: MergeType, changed: Node, removed: Node
     ) -> None:
         """Add the fields that differ between two structs or maps to `changed` and `removed`."""
         known, differs = typ.fields.get, self._differs
@@ -192,31 +198,31 @@ class _Comparison:
             before = old.get(name, _ABSENT)
             if not differs(before, value):
                 continue
-            below = known(name) or typ.child(name)
+            below = known(name) or typ.child_type(name)
             if below is None:
                 continue
             if before is _ABSENT and name in typ.by_value:
                 if not value:
                     continue
                 before = type(value)()
-            self._note(f"f:{name}", before, value, below, changed, removed)
+            self._record_difference(f"f:{name}", before, value, below, changed, removed)
         if old.keys() <= new.keys():
             return
         for name, before in old.items():
-            if name not in new and (below := typ.child(name)) is not None:
+            if name not in new and (below := typ.child_type(name)) is not None:
                 value = type(before)() if name in typ.by_value else _ABSENT
                 if differs(before, value):
-                    self._note(f"f:{name}", before, value, below, changed, removed)
+                    self._record_difference(f"f:{name}", before, value, below, changed, removed)
 
-    def _note(
-        self, step: str, before: Any, value: Any, typ: Type, changed: Node, removed: Node
+    def _record_difference(
+        self, step: str, before: Any, value: Any, typ: MergeType, changed: Node, removed: Node
     ) -> None:
         """Add the difference between `before` and `value` to `changed` and `removed`, at `step`."""
         if before is _ABSENT:
-            changed[step] = _added(value, typ)
+            changed[step] = _added_field_set(value, typ)
             return
         if value is _ABSENT:
-            removed[step] = _added(before, typ)
+            removed[step] = _added_field_set(before, typ)
             return
         # Beside a container with content, null is an empty one.
         if before is None and value and is_granular(value, typ):
@@ -226,20 +232,24 @@ class _Comparison:
         more: Node = {}
         less: Node = {}
         if _is_struct(before, typ) and _is_struct(value, typ):
-            self.fields(before, value, typ, more, less)
-        elif _is_elements(before, typ) and _is_elements(value, typ):
-            self._elements(before, value, typ, more, less)
+            self.compare_fields(before, value, typ, more, less)
+        elif _is_associative_list(before, typ) and _is_associative_list(value, typ):
+            self._compare_elements(before, value, typ, more, less)
         else:
-            more = _added(value, typ)
+            more = _added_field_set(value, typ)
             changed[step] = more
-            less = {below: node for below, node in _added(before, typ).items() if below != SELF}
+            less = {
+                below: node
+                for below, node in _added_field_set(before, typ).items()
+                if below != SELF
+            }
         if more:
             changed[step] = more
         if less:
             removed[step] = less
 
-    def _elements(
-        self, old: list[Any], new: list[Any], typ: Type, changed: Node, removed: Node
+    def _compare_elements(
+        self, old: list[Any], new: list[Any], typ: MergeType, changed: Node, removed: Node
     ) -> None:
         was, now = index_list(old, typ), index_list(new, typ)
         below = typ.element
@@ -248,33 +258,33 @@ class _Comparison:
         for step, value in now.items():
             before = was.get(step, _ABSENT)
             if self._differs(before, value):
-                self._note(step, before, value, below, changed, removed)
+                self._record_difference(step, before, value, below, changed, removed)
         for step, before in was.items():
             if step not in now:
-                removed[step] = _added(before, below)
+                removed[step] = _added_field_set(before, below)
 
 
-def _added(value: Any, typ: Type) -> Node:
+def _added_field_set(value: Any, typ: MergeType) -> Node:
     """Return the field set of a newly added value: the value and everything below it.
 
     This is the hot path of field tracking. Objects have passed the schema, so types are looked up
     only for maps and lists.
     """
-    if not value or not isinstance(value, _CONTAINERS) or typ.shape is Shape.LEAF:
+    if not value or not isinstance(value, _CONTAINERS) or typ.shape is MergeShape.LEAF:
         return LEAF
     out: Node = {SELF: LEAF}
     if isinstance(value, dict):
-        if typ.shape in (Shape.KEYED, Shape.SET):
+        if typ.shape in (MergeShape.KEYED, MergeShape.SET):
             return LEAF
         known = typ.fields.get
         for name, item in value.items():
             if isinstance(item, _CONTAINERS):
-                below = known(name) or typ.child(name)
+                below = known(name) or typ.child_type(name)
                 if below is not None:
-                    out[f"f:{name}"] = _added(item, below) if item else LEAF
+                    out[f"f:{name}"] = _added_field_set(item, below) if item else LEAF
             else:
                 out[f"f:{name}"] = LEAF
-    elif typ.element is not None and typ.shape in (Shape.KEYED, Shape.SET):
+    elif typ.element is not None and typ.shape in (MergeShape.KEYED, MergeShape.SET):
         for step, item in index_list(value, typ).items():
-            out[step] = _added(item, typ.element)
+            out[step] = _added_field_set(item, typ.element)
     return out if len(out) > 1 else LEAF

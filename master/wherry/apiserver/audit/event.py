@@ -1,4 +1,4 @@
-"""`Event` of audit.k8s.io/v1, made from a listener's `Record` of a request. Pure."""
+"""`Event` of audit.k8s.io/v1, made from a listener's `AuditRecord` of a request. Pure."""
 
 import json
 from collections.abc import Sequence
@@ -10,10 +10,10 @@ import orjson
 
 from wherry.api.errors import StatusError
 from wherry.api.times import format_time
-from wherry.apiserver.audit.policy import Policy, Rule, Stage
+from wherry.apiserver.audit.policy import AuditPolicy, AuditRule, Stage
 from wherry.apiserver.bodies.decode import decode_body
-from wherry.apiserver.verbs import Attributes, User
-from wherry.http.message import Pieces
+from wherry.apiserver.verbs import RequestAttributes, User
+from wherry.http.message import PiecewiseBody
 
 DECISION: Final = "authorization.k8s.io/decision"
 REASON: Final = "authorization.k8s.io/reason"
@@ -25,10 +25,10 @@ _LONGEST_URI: Final = 48 << 10
 log."""
 
 
-class Record(msgspec.Struct):
+class AuditRecord(msgspec.Struct):
     """The data about a request for its audit events; `code` is 0 until there is a response."""
 
-    asked: Attributes
+    asked: RequestAttributes
     user: User = _NOT_AUTHENTICATED
     impersonated: User | None = None
     annotations: dict[str, str] = {}
@@ -42,30 +42,30 @@ class Record(msgspec.Struct):
     code: int = 0
     status: dict[str, Any] | None = None
     """The Status of a request that failed."""
-    answer: bytes | Pieces = b""
+    answer: bytes | PiecewiseBody = b""
     """The response's body, as JSON."""
 
     @property
-    def acts_as(self) -> User:
+    def effective_user(self) -> User:
         """The user after impersonation."""
         return self.impersonated or self.user
 
 
-class _Name(msgspec.Struct):
+class _NameMetadata(msgspec.Struct):
     name: str
 
 
-class _Named(msgspec.Struct):
-    metadata: _Name
+class _NamedObject(msgspec.Struct):
+    metadata: _NameMetadata
 
 
-_named = msgspec.json.Decoder(_Named).decode
+_named = msgspec.json.Decoder(_NamedObject).decode
 
 
-def render(policy: Policy, record: Record, stage: Stage, *, now: float) -> bytes:
+def render_event(policy: AuditPolicy, record: AuditRecord, stage: Stage, *, now: float) -> bytes:
     """Return the audit event of a request's stage as a JSON line; b"" if the policy omits it."""
     asked = record.asked
-    rule = policy.rule(record.user, asked, stage)
+    rule = policy.find_rule(record.user, asked, stage)
     if rule is None:
         return b""
     event: dict[str, Any] = {
@@ -76,48 +76,51 @@ def render(policy: Policy, record: Record, stage: Stage, *, now: float) -> bytes
         "stage": stage,
         "requestURI": record.uri,
         "verb": asked.verb,
-        "user": _user(record.user),
+        "user": _user_info(record.user),
         "sourceIPs": record.source_ips,
         "userAgent": record.user_agent,
-        "requestReceivedTimestamp": _time(record.received),
-        "stageTimestamp": _time(now),
+        "requestReceivedTimestamp": _format_micro_time(record.received),
+        "stageTimestamp": _format_micro_time(now),
     }
     if record.impersonated is not None:
-        event["impersonatedUser"] = _user(record.impersonated)
+        event["impersonatedUser"] = _user_info(record.impersonated)
     if record.code:
-        event["responseStatus"] = _status(record, rule)
+        event["responseStatus"] = _response_status(record, rule)
     if record.annotations:
         event["annotations"] = record.annotations
     if asked.resource:
-        event["objectRef"] = _reference(record)
-    line = _line(event)
+        event["objectRef"] = _object_reference(record)
+    line = _json_line(event)
     if len(line) > _USUAL_BYTES:
-        event = _shortened(event) | {"requestURI": record.uri[:_LONGEST_URI]}
-        line = _line(event)
+        event = _truncate_strings(event) | {"requestURI": record.uri[:_LONGEST_URI]}
+        line = _json_line(event)
     if not asked.resource or rule.level == "Metadata":
         return line
     own = rule.omit_managed_fields
     omit = policy.omit_managed_fields if own is None else own
-    return _line(
-        event | _objects(record, answer=rule.level == "RequestResponse", omit_managed=omit)
+    return _json_line(
+        event
+        | _request_and_response_objects(
+            record, answer=rule.level == "RequestResponse", omit_managed=omit
+        )
     )
 
 
-def _line(event: dict[str, Any]) -> bytes:
+def _json_line(event: dict[str, Any]) -> bytes:
     try:
         return orjson.dumps(event, option=orjson.OPT_APPEND_NEWLINE)
     except orjson.JSONEncodeError:  # a huge integer in a body must not hide its request
         return json.dumps(event).encode() + b"\n"
 
 
-def _shortened(value: Any) -> Any:
+def _truncate_strings(value: Any) -> Any:
     """Truncate an audit event's long strings, so that huge names cannot rotate the log away."""
     if isinstance(value, dict):
-        return {key: _shortened(item) for key, item in value.items()}
+        return {key: _truncate_strings(item) for key, item in value.items()}
     return value[:_LONGEST_TEXT] if isinstance(value, str) else value
 
 
-def _status(record: Record, rule: Rule) -> dict[str, Any]:
+def _response_status(record: AuditRecord, rule: AuditRule) -> dict[str, Any]:
     """Return an audit event's `responseStatus`.
 
     The message is included only at the level RequestResponse or for 401, 403, 404 and 429, since
@@ -130,12 +133,12 @@ def _status(record: Record, rule: Rule) -> dict[str, Any]:
     return {field: record.status.get(field) for field in fields}
 
 
-def _time(epoch_s: float) -> str:
+def _format_micro_time(epoch_s: float) -> str:
     """Format a MicroTime from the cached second, which is several times faster than strftime."""
     return f"{format_time(epoch_s)[:-1]}.{int(epoch_s % 1 * 1e6):06d}Z"
 
 
-def _user(user: User) -> dict[str, Any]:
+def _user_info(user: User) -> dict[str, Any]:
     info: dict[str, Any] = {"username": user.name, "groups": user.groups} if user.name else {}
     if user.uid:
         info["uid"] = user.uid
@@ -144,21 +147,21 @@ def _user(user: User) -> dict[str, Any]:
     return info
 
 
-def _reference(record: Record) -> dict[str, str]:
+def _object_reference(record: AuditRecord) -> dict[str, str]:
     asked = record.asked
     reference = {"resource": asked.resource, "apiVersion": asked.version}
     if asked.group:
         reference["apiGroup"] = asked.group
     if asked.namespace:
         reference["namespace"] = asked.namespace
-    if name := asked.name or (asked.verb == "create" and _created(record)):
+    if name := asked.name or (asked.verb == "create" and _created_object_name(record)):
         reference["name"] = name
     if asked.subresource:
         reference["subresource"] = asked.subresource
     return reference
 
 
-def _created(record: Record) -> str:
+def _created_object_name(record: AuditRecord) -> str:
     """Return a created object's name from the response, else from the request body, else "".
 
     The response comes first because it has the name made from `generateName`.
@@ -167,11 +170,11 @@ def _created(record: Record) -> str:
         return _named(bytes(record.answer)).metadata.name
     except (msgspec.MsgspecError, ValueError):
         with suppress(msgspec.ValidationError):
-            return msgspec.convert(_sent(record), _Named).metadata.name
+            return msgspec.convert(_decoded_request_body(record), _NamedObject).metadata.name
     return ""
 
 
-def _sent(record: Record) -> Any:
+def _decoded_request_body(record: AuditRecord) -> Any:
     """Return the decoded request body; None if it is empty, unreadable or was not authorized."""
     if not record.body or record.annotations.get(DECISION) != "allow":
         return None
@@ -183,8 +186,10 @@ def _sent(record: Record) -> Any:
         return None
 
 
-def _objects(record: Record, *, answer: bool, omit_managed: bool) -> dict[str, Any]:
-    objects = {"requestObject": _sent(record)}
+def _request_and_response_objects(
+    record: AuditRecord, *, answer: bool, omit_managed: bool
+) -> dict[str, Any]:
+    objects = {"requestObject": _decoded_request_body(record)}
     if answer:
         with suppress(orjson.JSONDecodeError):
             objects["responseObject"] = orjson.loads(bytes(record.answer))

@@ -19,7 +19,7 @@ _STAMPS: Final = "????-??-??T??-??-??.???"
 
 
 @dataclass(frozen=True, slots=True)
-class Rotation:
+class RotationLimits:
     """Audit log rotation: the file size, and the number and age of old files; 0 is no limit."""
 
     size_bytes: int
@@ -33,7 +33,7 @@ class RotatedFile:
     Methods raise OSError.
     """
 
-    def __init__(self, path: Path, rotation: Rotation) -> None:
+    def __init__(self, path: Path, rotation: RotationLimits) -> None:
         self._path = path
         self._rotation = rotation
         self._fd = self._open()
@@ -49,7 +49,7 @@ class RotatedFile:
         try:
             if self._unseen_bytes >= _LOOK_BYTES or abs(now - self._looked_at) >= _LOOK_S:
                 self._looked_at, self._unseen_bytes = now, 0
-                self._look(now)
+                self._rotate_or_reopen(now)
         finally:
             self._append(b"\n" + lines if self._torn else lines)
 
@@ -66,35 +66,35 @@ class RotatedFile:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         return os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
-    def _is_current(self) -> bool:
+    def _is_open_file_current(self) -> bool:
         try:
             return os.path.samestat(os.fstat(self._fd), self._path.stat())
         except FileNotFoundError:
             return False
 
-    def _look(self, now: float) -> None:
+    def _rotate_or_reopen(self, now: float) -> None:
         if 0 < self._rotation.size_bytes <= os.fstat(self._fd).st_size:
             fcntl.flock(self._fd, fcntl.LOCK_EX)
             try:
-                if self._is_current():
+                if self._is_open_file_current():
                     self._rotate(now)
             finally:
                 fcntl.flock(self._fd, fcntl.LOCK_UN)
-        if not self._is_current():
+        if not self._is_open_file_current():
             old, self._fd = self._fd, self._open()
             os.close(old)
 
-    def _backup(self, at: float) -> Path:
+    def _backup_path(self, at: float) -> Path:
         stamp = datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
         return self._path.with_stem(f"{self._path.stem}-{stamp}")
 
     def _rotate(self, now: float) -> None:
         path, rotation = self._path, self._rotation
-        if self._backup(now).exists():
+        if self._backup_path(now).exists():
             return  # rotated within this millisecond; the next look tries again
-        path.rename(self._backup(now))
+        path.rename(self._backup_path(now))
         pattern = f"{glob.escape(path.stem)}-{_STAMPS}{glob.escape(path.suffix)}"
-        oldest = self._backup(max(0, now - rotation.age_s) if rotation.age_s else 0)
+        oldest = self._backup_path(max(0, now - rotation.age_s) if rotation.age_s else 0)
         for newer, backup in enumerate(sorted(path.parent.glob(pattern), reverse=True)):
             if 0 < rotation.backups <= newer or backup < oldest:
                 backup.unlink(missing_ok=True)

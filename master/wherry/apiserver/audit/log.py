@@ -17,9 +17,9 @@ from prometheus_client.registry import Collector
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.apiserver.audit.event import Record, render
-from wherry.apiserver.audit.file import RotatedFile, Rotation
-from wherry.apiserver.audit.policy import DEFAULT, Policy, Stage
+from wherry.apiserver.audit.event import AuditRecord, render_event
+from wherry.apiserver.audit.file import RotatedFile, RotationLimits
+from wherry.apiserver.audit.policy import DEFAULT, AuditPolicy, Stage
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE
 from wherry.system.name import new_uid
@@ -65,19 +65,19 @@ class AuditLog(Collector):
     """
 
     def __init__(
-        self, policy: Policy, write: Write, *, clock: Clock, rng: Random, batch: bool = False
+        self, policy: AuditPolicy, write: Write, *, clock: Clock, rng: Random, batch: bool = False
     ) -> None:
         self._policy = policy
         self._write = write
         self._clock = clock
         self._rng = Random(rng.getrandbits(128))  # noqa: S311  # ids are no secrets
         self._most = _BATCH_EVENTS if batch else 1
-        self._pending: list[tuple[Record, Stage, float]] = []
+        self._pending: list[tuple[AuditRecord, Stage, float]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._events = self._errors = 0
         self._failing = False
 
-    def log(self, record: Record, stage: Stage) -> None:
+    def log_stage(self, record: AuditRecord, stage: Stage) -> None:
         """Log one stage of a request, if the policy asks for it."""
         now = self._clock.now()
         if not record.received:
@@ -86,7 +86,7 @@ class AuditLog(Collector):
         if stage in self._policy.omit_stages:
             return
         if stage != "ResponseComplete":
-            if self._policy.rule(record.user, record.asked, stage) is None:
+            if self._policy.find_rule(record.user, record.asked, stage) is None:
                 return
             record = replace(record, annotations=dict(record.annotations))
         self._pending.append((record, stage, now))
@@ -100,7 +100,9 @@ class AuditLog(Collector):
         if self._timer is not None:
             self._timer.cancel()
         pending, self._pending, self._timer = self._pending, [], None
-        rendered = [render(self._policy, record, stage, now=at) for record, stage, at in pending]
+        rendered = [
+            render_event(self._policy, record, stage, now=at) for record, stage, at in pending
+        ]
         if not (lines := list(filter(None, rendered))):
             return
         self._events += len(lines)
@@ -130,13 +132,15 @@ def open_audit_log(flags: AuditFlags, *, clock: Clock, rng: Random) -> Iterator[
         ConfigError: a flag or a file cannot work.
     """
     path = flags.audit_log_path
-    policy = read_config(flags.audit_policy_file, Policy) if flags.audit_policy_file else DEFAULT
+    policy = (
+        read_config(flags.audit_policy_file, AuditPolicy) if flags.audit_policy_file else DEFAULT
+    )
     if path is None:
         if flags != AuditFlags():
             raise ConfigError("the flags --audit-* have no effect without --audit-log-path")
         yield None
         return
-    with _destination(path, flags) as write:
+    with _open_destination(path, flags) as write:
         audit = AuditLog(policy, write, clock=clock, rng=rng, batch=flags.audit_log_mode == "batch")
         try:
             yield audit
@@ -145,19 +149,19 @@ def open_audit_log(flags: AuditFlags, *, clock: Clock, rng: Random) -> Iterator[
 
 
 @contextmanager
-def _destination(path: Path, flags: AuditFlags) -> Iterator[Write]:
+def _open_destination(path: Path, flags: AuditFlags) -> Iterator[Write]:
     if str(path) == "-":
-        yield _print
+        yield _write_to_stdout
         return
     size_bytes, age_s = flags.audit_log_maxsize << 20, flags.audit_log_maxage * _DAY_S
     try:
-        file = RotatedFile(path, Rotation(size_bytes, flags.audit_log_maxbackup, age_s))
+        file = RotatedFile(path, RotationLimits(size_bytes, flags.audit_log_maxbackup, age_s))
     except OSError as error:
         raise ConfigError(f"cannot use --audit-log-path {path}: {error.strerror}") from error
     with closing(file):
         yield file.write
 
 
-def _print(line: bytes, _now: float) -> None:
+def _write_to_stdout(line: bytes, _now: float) -> None:
     sys.stdout.buffer.write(line)
     sys.stdout.buffer.flush()

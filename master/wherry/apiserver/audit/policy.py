@@ -1,4 +1,4 @@
-"""`Policy` of audit.k8s.io/v1: the first rule that matches a request sets its audit level. Pure.
+"""`AuditPolicy` of audit.k8s.io/v1: the first rule that matches a request sets its audit level. Pure.
 
 Source: apiserver `audit/policy`, `apis/audit/validation`.
 """
@@ -7,19 +7,19 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 
 Stage = Literal["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"]
 
 
-class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+class _StrictStruct(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
     """The base of audit Policy structs, which reject unknown fields.
 
     A misspelled field would otherwise make its rule match more requests.
     """
 
 
-class GroupResources(_Strict, frozen=True):
+class GroupResources(_StrictStruct, frozen=True):
     """The resources of one API group in an audit rule; empty `resources` means all of them."""
 
     group: str = ""
@@ -32,7 +32,7 @@ class GroupResources(_Strict, frozen=True):
         if self.resource_names and not self.resources:
             raise ValueError("using resourceNames requires at least one resource")
 
-    def matches(self, asked: Attributes) -> bool:
+    def matches(self, asked: RequestAttributes) -> bool:
         """Tell whether the request's group, resource and object name match this entry."""
         if self.group not in (asked.group, "*"):
             return False
@@ -43,7 +43,7 @@ class GroupResources(_Strict, frozen=True):
         return not self.resources or not self.resources.isdisjoint(names)
 
 
-class Rule(_Strict, frozen=True):
+class AuditRule(_StrictStruct, frozen=True):
     """An audit policy rule: the level for the requests it matches; an empty list matches all."""
 
     level: Literal["None", "Metadata", "Request", "RequestResponse"]
@@ -65,7 +65,7 @@ class Rule(_Strict, frozen=True):
             if "*" in url[:-1]:
                 raise ValueError("non-resource URL wildcards '*' must be the final character")
 
-    def matches(self, user: User, asked: Attributes) -> bool:
+    def matches(self, user: User, asked: RequestAttributes) -> bool:
         """Tell whether the request's user, verb, and resource or URL match the audit rule."""
         if (
             (self.users and user.name not in self.users)
@@ -85,17 +85,17 @@ class Rule(_Strict, frozen=True):
         return not self.resources or any(each.matches(asked) for each in self.resources)
 
 
-class Policy(_Strict, frozen=True):
+class AuditPolicy(_StrictStruct, frozen=True):
     """An audit Policy, as read from `--audit-policy-file`."""
 
     api_version: Literal["audit.k8s.io/v1"]
     kind: Literal["Policy"]
-    rules: Annotated[tuple[Rule, ...], msgspec.Meta(min_length=1)]
+    rules: Annotated[tuple[AuditRule, ...], msgspec.Meta(min_length=1)]
     omit_stages: frozenset[Stage] = frozenset()
     omit_managed_fields: bool = False
     metadata: Any = None
 
-    def rule(self, user: User, asked: Attributes, stage: Stage) -> Rule | None:
+    def find_rule(self, user: User, asked: RequestAttributes, stage: Stage) -> AuditRule | None:
         """Return the audit rule that logs this stage of a request; None if it is not logged."""
         if stage not in self.omit_stages:
             for rule in self.rules:
@@ -104,6 +104,6 @@ class Policy(_Strict, frozen=True):
         return None
 
 
-DEFAULT: Final = Policy(
-    "audit.k8s.io/v1", "Policy", (Rule("Metadata"),), frozenset({"RequestReceived"})
+DEFAULT: Final = AuditPolicy(
+    "audit.k8s.io/v1", "Policy", (AuditRule("Metadata"),), frozenset({"RequestReceived"})
 )

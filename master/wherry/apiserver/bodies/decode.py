@@ -48,7 +48,7 @@ def decode_body(
         UnsupportedMediaError: The media type is not supported.
     """
     _check_size(data)
-    media = _media(content_type)
+    media = _media_type(content_type)
     if media in JSON_TYPES:
         value, found = json_body.decode(data, duplicates=duplicates or strict)
     elif media in YAML_TYPES:
@@ -61,12 +61,12 @@ def decode_body(
             "application/json, application/yaml, application/vnd.kubernetes.protobuf"
         )
     if strict and found:
-        why = ", ".join(strictly(found))
-        raise BadRequestError(_described(value, f"strict decoding error: {why}"))
+        why = ", ".join(as_strict_errors(found))
+        raise BadRequestError(_prefix_with_kind(value, f"strict decoding error: {why}"))
     return value, found
 
 
-def _media(content_type: str) -> str:
+def _media_type(content_type: str) -> str:
     return content_type.partition(";")[0].strip().lower()
 
 
@@ -102,7 +102,7 @@ def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
         raise BadRequestError(f"{_PATCH_SAID[form]}{error.message}") from error
 
 
-def strictly(found: list[str]) -> list[str]:
+def as_strict_errors(found: list[str]) -> list[str]:
     """Turn decoding warnings into the errors of `fieldValidation=Strict`.
 
     Warnings from YAML are joined into one error.
@@ -125,21 +125,21 @@ def decode_object(
         value, warnings = decode_body(
             data, content_type, strict=False, duplicates=field_validation != "Ignore"
         )
-        obj = expect_kind(_typed(value), expected)
+        obj = expect_kind(_require_typed_object(value), expected)
     except UnreadableError as error:
         raise BadRequestError(
             f"the object provided is unrecognized (must be of type {gvk_of(expected)[2]}): "
-            f"{_interpreted(error, content_type)} ({json_body.summary(data)})"
+            f"{_format_decode_error(error, content_type)} ({json_body.body_excerpt(data)})"
         ) from error
     if field_validation != "Strict" or not warnings:
         return obj, warnings
-    found = strictly(warnings)
-    if not get_schema().knows(gvk_of(expected)):
+    found = as_strict_errors(warnings)
+    if not get_schema().has_definition(gvk_of(expected)):
         return obj, found  # a custom resource: the registry has its schema, and refuses it
     found += get_schema().normalize(expected, obj, "Warn")[1]
-    if _media(content_type) in JSON_TYPES:
-        found = json_body.in_order(data, found)
-    raise BadRequestError(_described(obj, f"strict decoding error: {', '.join(found)}"))
+    if _media_type(content_type) in JSON_TYPES:
+        found = json_body.sort_by_position(data, found)
+    raise BadRequestError(_prefix_with_kind(obj, f"strict decoding error: {', '.join(found)}"))
 
 
 def decode_options(data: bytes, content_type: str) -> dict[str, Any]:
@@ -150,9 +150,9 @@ def decode_options(data: bytes, content_type: str) -> dict[str, Any]:
     """
     try:
         value, _ = decode_body(data, content_type, strict=False, duplicates=False)
-        return _typed(value)
+        return _require_typed_object(value)
     except UnreadableError as error:
-        raise BadRequestError(_interpreted(error, content_type)) from error
+        raise BadRequestError(_format_decode_error(error, content_type)) from error
 
 
 _NO_KIND = "couldn't get version/kind; json parse error: "
@@ -163,13 +163,13 @@ _TYPE_META = (
 """The Go type that Kubernetes' message names when it cannot read a body's apiVersion and kind."""
 
 
-def _interpreted(error: UnreadableError, content_type: str) -> str:
+def _format_decode_error(error: UnreadableError, content_type: str) -> str:
     """Return a body's decoding error in Kubernetes' wording, which has a prefix for JSON."""
-    known = error.message.startswith(_NO_KIND) or _media(content_type) not in JSON_TYPES
+    known = error.message.startswith(_NO_KIND) or _media_type(content_type) not in JSON_TYPES
     return error.message if known else f"{_NO_KIND}{error.message}"
 
 
-def _typed(value: Any) -> dict[str, Any]:
+def _require_typed_object(value: Any) -> dict[str, Any]:
     """Check that a decoded body is an object with valid apiVersion and kind; null becomes {}.
 
     Raises:
@@ -211,7 +211,7 @@ def expect_kind(obj: dict[str, Any], expected: Kind | GVK) -> dict[str, Any]:
     if (got_version, got_kind, api_version) == _OLD_EVICTION:
         return {**obj, "apiVersion": api_version}
     got_group, _, short = got_version.rpartition("/")
-    if not get_schema().knows((got_group, short, got_kind)):
+    if not get_schema().has_definition((got_group, short, got_kind)):
         raise BadRequestError(
             f'{got_kind} in version "{short}" cannot be handled as a {kind}: no kind "{got_kind}" '
             f'is registered for version "{got_version}" in scheme "wherry"'
@@ -227,7 +227,7 @@ def expect_kind(obj: dict[str, Any], expected: Kind | GVK) -> dict[str, Any]:
     )
 
 
-def _described(value: Any, why: str) -> str:
+def _prefix_with_kind(value: Any, why: str) -> str:
     if isinstance(value, dict) and isinstance(value.get("kind"), str):
         version = str(value.get("apiVersion", "")).rpartition("/")[2]
         kind = value["kind"]

@@ -15,14 +15,14 @@ import orjson
 from wherry.api.errors import UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
 from wherry.apiserver.bodies.syntax import syntax_error
-from wherry.apiserver.bodies.unicode import repaired_json
+from wherry.apiserver.bodies.unicode import repair_json_unicode
 
 _SUMMARY_BYTES = 30
 _LOOSE_COLON = re.compile(rb'"[ \t\r\n]+:')
 _TOO_DEEP = f"json: exceeded max depth of {MAX_DEPTH}"
 
 
-class _Repeating(dict[str, Any]):
+class _DictWithDuplicates(dict[str, Any]):
     """A decoded JSON object that had duplicate keys, which `repeated` lists."""
 
     repeated: list[str]
@@ -37,20 +37,20 @@ def decode(data: bytes, *, duplicates: bool) -> tuple[Any, list[str]]:
     try:
         value = orjson.loads(data)
     except orjson.JSONDecodeError:
-        data, value = _repaired(data)
-    if too_deep(data, value):
+        data, value = _repair_and_decode(data)
+    if is_too_deep(data, value):
         raise UnreadableError(_TOO_DEEP)
-    if not duplicates or _told_apart(data, value):
+    if not duplicates or _has_no_duplicates(data, value):
         return value, []
-    return value, _duplicates(data)
+    return value, _find_duplicate_fields(data)
 
 
-def _repaired(data: bytes) -> tuple[bytes, Any]:
+def _repair_and_decode(data: bytes) -> tuple[bytes, Any]:
     """Repair the invalid Unicode in JSON that orjson refused; return the new text and its value.
 
     Go accepts such JSON. Raises `UnreadableError` if the repaired text is still invalid.
     """
-    text = repaired_json(data)
+    text = repair_json_unicode(data)
     try:
         return text, orjson.loads(text)
     except orjson.JSONDecodeError as error:
@@ -58,15 +58,15 @@ def _repaired(data: bytes) -> tuple[bytes, Any]:
         raise UnreadableError(_TOO_DEEP if deep else syntax_error(data, error)) from error
 
 
-def _told_apart(data: bytes, value: Any) -> bool:
+def _has_no_duplicates(data: bytes, value: Any) -> bool:
     """Tell cheaply that JSON text has no duplicate fields; False means that it may have some.
 
     There are none if `data` has as many `":` as the decoded `value` has fields.
     """
-    return data.count(b'":') == _fields(value) and _LOOSE_COLON.search(data) is None
+    return data.count(b'":') == _count_fields(value) and _LOOSE_COLON.search(data) is None
 
 
-def _fields(value: Any) -> int:
+def _count_fields(value: Any) -> int:
     """Return how many fields all objects in a value have together."""
     found, values = 0, [value]
     for one in values:  # the list grows by what is below
@@ -78,7 +78,7 @@ def _fields(value: Any) -> int:
     return found
 
 
-def summary(data: bytes) -> str:
+def body_excerpt(data: bytes) -> str:
     """Return a body's first 30 bytes for an error message: as text if JSON, else in hex."""
     if not data:
         return "<empty>"
@@ -87,47 +87,49 @@ def summary(data: bytes) -> str:
     return (head.decode(errors="replace") if data[:1] == b"{" else head.hex()) + more
 
 
-def _duplicates(data: bytes) -> list[str]:
-    repeating: list[_Repeating] = []
+def _find_duplicate_fields(data: bytes) -> list[str]:
+    repeating: list[_DictWithDuplicates] = []
 
-    def collect(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    def mark_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         plain = dict(pairs)
         if len(plain) == len(pairs):
             return plain
         seen: set[str] = set()
-        marked = _Repeating(plain)
+        marked = _DictWithDuplicates(plain)
         marked.repeated = [key for key, _ in pairs if key in seen or seen.add(key)]  # type: ignore[func-returns-value]
         repeating.append(marked)
         return marked
 
-    value = json.loads(data, object_pairs_hook=collect)
-    return list(dict.fromkeys(_described(value, ""))) if repeating else []
+    value = json.loads(data, object_pairs_hook=mark_duplicates)
+    return list(dict.fromkeys(_duplicate_messages(value, ""))) if repeating else []
 
 
-def _described(value: Any, path: str) -> list[str]:
+def _duplicate_messages(value: Any, path: str) -> list[str]:
     found: list[str] = []
-    if isinstance(value, _Repeating):
+    if isinstance(value, _DictWithDuplicates):
         found += [f'duplicate field "{f"{path}.{key}".lstrip(".")}"' for key in value.repeated]
     if isinstance(value, dict):
         for key, item in value.items():
-            found += _described(item, f"{path}.{key}")
+            found += _duplicate_messages(item, f"{path}.{key}")
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            found += _described(item, f"{path}[{index}]")
+            found += _duplicate_messages(item, f"{path}[{index}]")
     return found
 
 
-def in_order(data: bytes, messages: list[str]) -> list[str]:
+def sort_by_position(data: bytes, messages: list[str]) -> list[str]:
     """Sort unknown-field and duplicate-field messages by position in the JSON text, as Go does."""
     waiting, ordered = dict.fromkeys(messages), []
-    for message in _possible(json.loads(repaired_json(data), object_pairs_hook=tuple), ""):
+    for message in _all_field_messages(
+        json.loads(repair_json_unicode(data), object_pairs_hook=tuple), ""
+    ):
         if message in waiting:
             del waiting[message]
             ordered.append(message)
     return [*ordered, *waiting]
 
 
-def _possible(value: Any, path: str) -> Iterator[str]:
+def _all_field_messages(value: Any, path: str) -> Iterator[str]:
     """Yield the "unknown field" or "duplicate field" message of every field, in text order."""
     if isinstance(value, tuple):
         seen = set()
@@ -135,13 +137,13 @@ def _possible(value: Any, path: str) -> Iterator[str]:
             below = f"{path}.{key}" if path else key
             yield f'{"duplicate" if key in seen else "unknown"} field "{below}"'
             seen.add(key)
-            yield from _possible(item, below)
+            yield from _all_field_messages(item, below)
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            yield from _possible(item, f"{path}[{index}]")
+            yield from _all_field_messages(item, f"{path}[{index}]")
 
 
-def depth(value: Any) -> int:
+def nesting_depth(value: Any) -> int:
     """Return how deep objects and lists are nested, at most `MAX_DEPTH + 1`."""
     level, deepest, nests = [value], 0, (dict, list)
     while deepest <= MAX_DEPTH:
@@ -155,6 +157,6 @@ def depth(value: Any) -> int:
     return deepest
 
 
-def too_deep(data: bytes, value: Any) -> bool:
+def is_too_deep(data: bytes, value: Any) -> bool:
     """Tell whether `value`, decoded from `data`, is nested too deep; short texts cost nothing."""
-    return data.count(b"{") + data.count(b"[") > MAX_DEPTH and depth(value) > MAX_DEPTH
+    return data.count(b"{") + data.count(b"[") > MAX_DEPTH and nesting_depth(value) > MAX_DEPTH

@@ -13,7 +13,7 @@ import orjson
 
 from wherry.api.errors import BadRequestError, InvalidError, TooLargeError
 from wherry.api.yaml_text import MAX_DEPTH
-from wherry.apiserver.bodies.json_body import depth
+from wherry.apiserver.bodies.json_body import nesting_depth
 from wherry.kinds.schema.scalar import json_type
 
 MAX_OPERATIONS = 10_000
@@ -54,18 +54,18 @@ def json_patch(doc: dict[str, Any], ops: Any) -> dict[str, Any]:
         InvalidError: An operation does not apply, or a `test` fails.
         TooLargeError: Too many operations, or copies that would grow without bound.
     """
-    target = _Target(copy_json(doc))
-    for op in _operations(ops):
+    target = _JsonPatchTarget(copy_json(doc))
+    for op in _validate_operations(ops):
         target.apply(op)
     if not isinstance(target.doc, dict):
-        raise _rejected()
+        raise _rejected_patch_error()
     _check_depth(target.doc)
     return target.doc
 
 
 def _check_depth(value: Any) -> None:
-    if depth(value) > MAX_DEPTH:
-        raise _rejected()
+    if nesting_depth(value) > MAX_DEPTH:
+        raise _rejected_patch_error()
 
 
 def copy_json(value: Any) -> Any:
@@ -86,21 +86,23 @@ def json_equal(one: Any, other: Any) -> bool:
     return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
 
 
-def _rejected() -> InvalidError:
+def _rejected_patch_error() -> InvalidError:
     return InvalidError(_REJECTED)
 
 
-def _operations(ops: Any) -> list[dict[str, Any]]:
+def _validate_operations(ops: Any) -> list[dict[str, Any]]:
     if ops is None:  # as Go reads null into a list
         return []
     if not isinstance(ops, list):
-        raise _undecodable(ops, "value of type []handlers.jsonPatchOp")
+        raise _unmarshal_error(ops, "value of type []handlers.jsonPatchOp")
     for op in ops:
         if not isinstance(op, dict):
-            raise _undecodable(op, "value of type handlers.jsonPatchOp")
+            raise _unmarshal_error(op, "value of type handlers.jsonPatchOp")
         for name, wanted in _OPERATION.items():
             if op.get(name) is not None and json_type(op[name]) != wanted:
-                raise _undecodable(op[name], f"struct field jsonPatchOp.{name} of type {wanted}")
+                raise _unmarshal_error(
+                    op[name], f"struct field jsonPatchOp.{name} of type {wanted}"
+                )
     if len(ops) > MAX_OPERATIONS:
         raise TooLargeError(
             "Request entity too large: The allowed maximum operations in a JSON patch is "
@@ -120,48 +122,48 @@ def unknown_members(ops: Any) -> list[str]:
     ]
 
 
-def operation_of(finding: str) -> int:
+def operation_index(finding: str) -> int:
     """Return the index of the JSON patch operation that a message about a field refers to."""
     found = re.search(r"\[([0-9]+)\]", finding)
     return int(found[1]) if found else 0
 
 
-def _undecodable(value: Any, into: str) -> BadRequestError:
+def _unmarshal_error(value: Any, into: str) -> BadRequestError:
     return BadRequestError(
         f"error decoding patch: json: cannot unmarshal {json_type(value)} into Go {into}"
     )
 
 
-class _MissingError(Exception):
+class _BadPointerError(Exception):
     """A JSON pointer in a patch is malformed, or names a location that does not exist."""
 
 
-def _tokens(pointer: Any) -> list[str]:
+def _split_pointer(pointer: Any) -> list[str]:
     """Split a JSON pointer. Upstream's library ignores what stands before the first slash."""
     if not isinstance(pointer, str) or "/" not in pointer:
-        raise _MissingError
+        raise _BadPointerError
     return [t.replace("~1", "/").replace("~0", "~") for t in pointer.split("/")[1:]]
 
 
-def _index(token: str, length: int) -> int:
+def _parse_list_index(token: str, length: int) -> int:
     """Parse a JSON pointer's index into a list of `length`; negative counts from the end."""
     if not _INDEX.fullmatch(token):
-        raise _MissingError
+        raise _BadPointerError
     index = int(token)
     if not -length <= index < length:
-        raise _MissingError
+        raise _BadPointerError
     return index % length
 
 
-def _child(container: Any, token: str) -> Any:
+def _get_child(container: Any, token: str) -> Any:
     if isinstance(container, list):
-        return container[_index(token, len(container))]
+        return container[_parse_list_index(token, len(container))]
     if isinstance(container, dict) and token in container:
         return container[token]
-    raise _MissingError
+    raise _BadPointerError
 
 
-class _Target:
+class _JsonPatchTarget:
     """The document that a JSON patch's operations change in place."""
 
     def __init__(self, doc: Any) -> None:
@@ -180,37 +182,39 @@ class _Target:
         """Apply one JSON patch operation to the document, or raise `InvalidError`."""
         perform = self._perform.get(op.get("op"))
         if perform is None:
-            raise _rejected()
+            raise _rejected_patch_error()
         try:
             perform(op)
-        except _MissingError as missing:
-            raise _rejected() from missing
+        except _BadPointerError as missing:
+            raise _rejected_patch_error() from missing
 
     def _get(self, pointer: Any) -> Any:
-        parent, last = self._parent(pointer)
-        return _child(parent, last)
+        parent, last = self._resolve_parent(pointer)
+        return _get_child(parent, last)
 
-    def _parent(self, pointer: Any) -> tuple[Any, str]:
-        *parents, last = _tokens(pointer)
+    def _resolve_parent(self, pointer: Any) -> tuple[Any, str]:
+        *parents, last = _split_pointer(pointer)
         value = self.doc
         for token in parents:
-            value = _child(value, token)
+            value = _get_child(value, token)
         return value, last
 
     def _add(self, path: Any, value: Any) -> None:
-        parent, last = self._parent(path)
+        parent, last = self._resolve_parent(path)
         if isinstance(parent, list):
-            parent.insert(len(parent) if last == "-" else _index(last, len(parent) + 1), value)
+            parent.insert(
+                len(parent) if last == "-" else _parse_list_index(last, len(parent) + 1), value
+            )
         elif isinstance(parent, dict):
             parent[last] = value
         else:
-            raise _MissingError
+            raise _BadPointerError
 
     def _remove(self, path: Any) -> Any:
-        parent, last = self._parent(path)
-        removed = _child(parent, last)
+        parent, last = self._resolve_parent(path)
+        removed = _get_child(parent, last)
         if isinstance(parent, list):
-            del parent[_index(last, len(parent))]
+            del parent[_parse_list_index(last, len(parent))]
         else:
             del parent[last]
         return removed
@@ -220,10 +224,10 @@ class _Target:
         if path == "":
             self.doc = value
             return
-        parent, last = self._parent(path)
+        parent, last = self._resolve_parent(path)
         if not isinstance(parent, dict):  # unlike RFC 6902, Kubernetes sets a missing field
-            _child(parent, last)
-        parent[_index(last, len(parent)) if isinstance(parent, list) else last] = value
+            _get_child(parent, last)
+        parent[_parse_list_index(last, len(parent)) if isinstance(parent, list) else last] = value
 
     def _move(self, op: dict[str, Any]) -> None:
         self._add(op.get("path"), self._remove(op.get("from")))
@@ -240,7 +244,7 @@ class _Target:
         self._add(op.get("path"), copy_json(value))
 
     def _test(self, op: dict[str, Any]) -> None:
-        parent, last = self._parent(op.get("path"))
+        parent, last = self._resolve_parent(op.get("path"))
         absent = isinstance(parent, dict) and last not in parent  # as good as null
-        if not json_equal(None if absent else _child(parent, last), op.get("value")):
+        if not json_equal(None if absent else _get_child(parent, last), op.get("value")):
             raise FailedTestError(_REJECTED)

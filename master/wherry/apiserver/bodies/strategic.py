@@ -41,7 +41,7 @@ def strategic_merge_patch(
         UnsupportedMediaError: The kind has no definition to take merge keys from.
     """
     definitions = get_schema().definitions
-    definition = definitions.of(kind)
+    definition = definitions.definition_for(kind)
     if definition is None:
         raise UnsupportedMediaError(
             "the body of the request was in an unknown format - accepted media types include: "
@@ -49,22 +49,22 @@ def strategic_merge_patch(
         )
     if not isinstance(patch, dict):
         raise BadRequestError("invalid JSON document")
-    return _Merge(definitions, gvk_of(kind)[2]).maps(doc, patch, definition)
+    return _StrategicMerge(definitions, gvk_of(kind)[2]).merge_maps(doc, patch, definition)
 
 
-def _fresh(value: Any) -> Any:
+def _strip_directives(value: Any) -> Any:
     """Return a patch value without its `$` directives and nulls, to set as a new field.
 
     Return `_GONE` if the value has `$patch: delete`.
     """
     if isinstance(value, list):
-        return _fresh_list(item for item in value if not _replaces(item))
+        return _strip_list_directives(item for item in value if not _is_replace_directive(item))
     if not isinstance(value, dict):
         return value
     if value.get(_PATCH) == "delete":
         return _GONE
     fresh = {
-        key: _fresh(item)
+        key: _strip_directives(item)
         for key, item in value.items()
         if item is not None
         and key not in (_PATCH, _RETAIN)
@@ -73,29 +73,29 @@ def _fresh(value: Any) -> Any:
     return {key: item for key, item in fresh.items() if item is not _GONE}
 
 
-def _fresh_list(values: Iterable[Any]) -> list[Any]:
-    return [item for item in map(_fresh, values) if item is not _GONE]
+def _strip_list_directives(values: Iterable[Any]) -> list[Any]:
+    return [item for item in map(_strip_directives, values) if item is not _GONE]
 
 
-def _replaces(item: Any) -> bool:
+def _is_replace_directive(item: Any) -> bool:
     """Tell whether a list element of a patch is the directive `$patch: replace`."""
     return isinstance(item, dict) and item.get(_PATCH) == "replace"
 
 
-class _Merge:
+class _StrategicMerge:
     """Applies one strategic merge patch, by the merge keys in the OpenAPI definitions."""
 
     def __init__(self, definitions: Definitions, kind: str) -> None:
         self._definitions = definitions
         self._kind = kind
 
-    def maps(
+    def merge_maps(
         self, original: dict[str, Any], patch: dict[str, Any], definition: dict[str, Any]
     ) -> dict[str, Any]:
         """Return the map `original` with the map `patch` merged in; `definition` is its schema."""
         directive = patch.get(_PATCH)
         if directive == "replace":
-            return _fresh(patch)  # type: ignore[no-any-return]  # a map without delete
+            return _strip_directives(patch)  # type: ignore[no-any-return]  # a map without delete
         if directive == "delete":
             return {}
         if directive not in (None, "merge"):
@@ -104,56 +104,64 @@ class _Merge:
         for key, value in patch.items():
             if key in (_PATCH, _RETAIN) or key.startswith((_ORDER, _DELETE)):
                 continue
-            merged = _GONE if value is None else self._value(key, out.get(key), patch, definition)
+            merged = (
+                _GONE if value is None else self._merge_value(key, out.get(key), patch, definition)
+            )
             if merged is _GONE:
                 out.pop(key, None)
             else:
                 out[key] = merged
-        self._reorder(out, patch, definition)
+        self._apply_element_order(out, patch, definition)
         _delete_primitives(out, patch)
         return out
 
-    def _value(self, key: str, old: Any, patch: dict[str, Any], definition: dict[str, Any]) -> Any:
+    def _merge_value(
+        self, key: str, old: Any, patch: dict[str, Any], definition: dict[str, Any]
+    ) -> Any:
         new = patch[key]
         field = definition.get("properties", {}).get(key) or definition.get("additionalProperties")
         if isinstance(old, dict) and isinstance(new, dict):
-            return self.maps(old, new, self._definitions.resolve(field))
-        if isinstance(old, list) and isinstance(new, list) and _merges(field):
-            return self._lists(old, new, field or {}, patch.get(_ORDER + key))
-        return _fresh(new)
+            return self.merge_maps(old, new, self._definitions.resolve_ref(field))
+        if isinstance(old, list) and isinstance(new, list) and _has_merge_strategy(field):
+            return self._merge_lists(old, new, field or {}, patch.get(_ORDER + key))
+        return _strip_directives(new)
 
-    def _lists(
+    def _merge_lists(
         self, old: list[Any], new: list[Any], field: dict[str, Any], order: Any
     ) -> list[Any]:
         if any(isinstance(item, list) for item in new):
             raise InvalidError("lists of lists are not supported")
         by = field.get("x-kubernetes-patch-merge-key", "")
         if not by:
-            both = list(dict.fromkeys([*map(_primitive, old), *map(_primitive, new)]))
-            return _ordered(both, _checked_order(new, order, by), old, by)
+            both = list(
+                dict.fromkeys([*map(_require_primitive, old), *map(_require_primitive, new)])
+            )
+            return _sort_merged_list(both, _validate_element_order(new, order, by), old, by)
         kept, named = _apply_directives(old, new, by)
         if kept is None:
-            return _fresh_list(named)
+            return _strip_list_directives(named)
         merged = self._merge_elements(
-            kept, named, by, self._definitions.resolve(field.get("items"))
+            kept, named, by, self._definitions.resolve_ref(field.get("items"))
         )
-        return _ordered(merged, _checked_order(named, order, by), kept, by)
+        return _sort_merged_list(merged, _validate_element_order(named, order, by), kept, by)
 
     def _merge_elements(
         self, kept: list[Any], named: list[Any], by: str, items: dict[str, Any]
     ) -> list[Any]:
         merged = list(kept)
-        place = {_stored_key(item, by): index for index, item in reversed(list(enumerate(merged)))}
+        place = {
+            _stored_merge_key(item, by): index for index, item in reversed(list(enumerate(merged)))
+        }
         for item in named:
-            index = place.get(_key(item, by))
+            index = place.get(_patch_merge_key(item, by))
             if index is None:
-                place[_key(item, by)] = len(merged)
-                merged.append(_fresh(item))
+                place[_patch_merge_key(item, by)] = len(merged)
+                merged.append(_strip_directives(item))
             else:
-                merged[index] = self.maps(merged[index], item, items)
+                merged[index] = self.merge_maps(merged[index], item, items)
         return merged
 
-    def _reorder(
+    def _apply_element_order(
         self, out: dict[str, Any], patch: dict[str, Any], definition: dict[str, Any]
     ) -> None:
         """Apply `$setElementOrder` to the lists in `out` for which the patch has no elements."""
@@ -165,12 +173,12 @@ class _Merge:
             key = directive.removeprefix(_ORDER)
             old = out.get(key)
             field = definition.get("properties", {}).get(key)
-            if patch.get(key) is None and isinstance(old, list) and _merges(field):
+            if patch.get(key) is None and isinstance(old, list) and _has_merge_strategy(field):
                 by = field.get("x-kubernetes-patch-merge-key", "")
-                out[key] = _ordered(old, order, old, by)
+                out[key] = _sort_merged_list(old, order, old, by)
 
 
-def _merges(field: dict[str, Any] | None) -> bool:
+def _has_merge_strategy(field: dict[str, Any] | None) -> bool:
     return "merge" in (field or {}).get("x-kubernetes-patch-strategy", "").split(",")
 
 
@@ -194,28 +202,28 @@ def _delete_primitives(out: dict[str, Any], patch: dict[str, Any]) -> None:
             raise BadRequestError("invalid patch format of primitive list")
         key = directive.removeprefix(_DELETE)
         if isinstance(out.get(key), list):
-            gone = set(map(_primitive, values))
-            out[key] = [item for item in out[key] if _primitive(item) not in gone]
+            gone = set(map(_require_primitive, values))
+            out[key] = [item for item in out[key] if _require_primitive(item) not in gone]
 
 
-def _primitive(value: Any) -> Any:
+def _require_primitive(value: Any) -> Any:
     if isinstance(value, dict | list):
         raise BadRequestError("invalid patch format of primitive list")
     return value
 
 
-def _key(item: Any, by: str) -> Any:
+def _patch_merge_key(item: Any, by: str) -> Any:
     """Return a patch element's value for the merge key `by`; the element itself if `by` is ""."""
     if by and (not isinstance(item, dict) or item.get(by) is None):
         raise BadRequestError(f"map: {go_value(item)} does not contain declared merge key: {by}")
-    return _primitive(item[by] if by else item)
+    return _require_primitive(item[by] if by else item)
 
 
 def _bad_patch_type(directive: Any, item: Any) -> BadRequestError:
     return BadRequestError(f"unknown patch type: {go_value(directive)} in map: {go_value(item)}")
 
 
-def _stored_key(item: Any, by: str) -> Any:
+def _stored_merge_key(item: Any, by: str) -> Any:
     """Return a stored list element's value for the merge key `by`, or the primitive itself.
 
     An element that lacks the key gives None, and so matches no element of a patch.
@@ -235,7 +243,7 @@ def _apply_directives(
     for item in new:
         directive = item.get(_PATCH) if isinstance(item, dict) else None
         if directive == "delete":
-            deleted.add(_key(item, by))
+            deleted.add(_patch_merge_key(item, by))
         elif directive == "replace":
             replace = True
         elif directive in (None, "merge"):
@@ -244,10 +252,12 @@ def _apply_directives(
             raise _bad_patch_type(directive, item)
     if replace:
         return None, named
-    return [item for item in old if not deleted or _stored_key(item, by) not in deleted], named
+    return [
+        item for item in old if not deleted or _stored_merge_key(item, by) not in deleted
+    ], named
 
 
-def _checked_order(named: list[Any], order: Any, by: str) -> list[Any]:
+def _validate_element_order(named: list[Any], order: Any, by: str) -> list[Any]:
     """Return the `$setElementOrder` list `order`, or the patch's elements if `order` is None.
 
     Raises `BadRequestError` unless `order` has the patch's elements `named` in the same order.
@@ -256,8 +266,8 @@ def _checked_order(named: list[Any], order: Any, by: str) -> list[Any]:
         return named
     if not isinstance(order, list):
         raise BadRequestError("invalid patch format of setElementOrder list")
-    rest = iter([_key(item, by) for item in order])
-    if not all(any(_key(item, by) == other for other in rest) for item in named):
+    rest = iter([_patch_merge_key(item, by) for item in order])
+    if not all(any(_patch_merge_key(item, by) == other for other in rest) for item in named):
         raise BadRequestError(
             f"The order in patch list:\n{go_value(named)}\n doesn't match $setElementOrder list:\n"
             f"{go_value(order)}\n"
@@ -265,23 +275,27 @@ def _checked_order(named: list[Any], order: Any, by: str) -> list[Any]:
     return order
 
 
-def _ordered(merged: list[Any], order: list[Any], server: list[Any], by: str) -> list[Any]:
+def _sort_merged_list(merged: list[Any], order: list[Any], server: list[Any], by: str) -> list[Any]:
     """Sort a merged list: the elements that `order` names come in that order.
 
     The remaining elements keep their place among them, as in the stored list `server`.
     """
-    wanted = {_key(item, by): index for index, item in reversed(list(enumerate(order)))}
-    position = {_stored_key(item, by): index for index, item in reversed(list(enumerate(server)))}
+    wanted = {_patch_merge_key(item, by): index for index, item in reversed(list(enumerate(order)))}
+    position = {
+        _stored_merge_key(item, by): index for index, item in reversed(list(enumerate(server)))
+    }
     named = sorted(
-        (item for item in merged if _stored_key(item, by) in wanted),
-        key=lambda item: wanted[_stored_key(item, by)],
+        (item for item in merged if _stored_merge_key(item, by) in wanted),
+        key=lambda item: wanted[_stored_merge_key(item, by)],
     )
-    others = [item for item in merged if _stored_key(item, by) not in wanted]
+    others = [item for item in merged if _stored_merge_key(item, by) not in wanted]
     out: list[Any] = []
     left = 0
     for item in named:
-        here = position.get(_stored_key(item, by), -1)
-        while left < len(others) and -1 < position.get(_stored_key(others[left], by), -1) < here:
+        here = position.get(_stored_merge_key(item, by), -1)
+        while (
+            left < len(others) and -1 < position.get(_stored_merge_key(others[left], by), -1) < here
+        ):
             out.append(others[left])
             left += 1
         out.append(item)

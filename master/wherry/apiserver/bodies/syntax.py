@@ -32,35 +32,35 @@ _SHORT = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r", "\t":
 def syntax_error(data: bytes, error: orjson.JSONDecodeError) -> str:
     """Return Go's syntax error message for the invalid JSON `data`.
 
-    `error` is the error that orjson raised for `repaired_json(data)`.
+    `error` is the error that orjson raised for `repair_json_unicode(data)`.
     """
     text, at, said = error.doc, error.pos, error.msg
     phrase = _SAID.get(said, _VALUE)
     if not text.strip(_BLANK):
         return _END
     if literal := _LITERAL.match(said):
-        at, phrase = _in_literal(text, at, literal[1])
+        at, phrase = _error_in_literal(text, at, literal[1])
     elif said == "trailing comma is not allowed":
         at = len(text) - len(text[at + 1 :].lstrip(_BLANK))
         phrase = _KEY if text[at : at + 1] == "}" else _VALUE
     elif said == "number with leading zero is not allowed":
-        at, phrase = _after_zero(text, at)
+        at, phrase = _error_after_leading_zero(text, at)
     elif said == "no digit after sign" and text[at - 1 : at] == "-":
         phrase = "in numeric literal"
     elif text[at : at + 1] == "\\":
-        at, phrase = _in_escape(text, at)
+        at, phrase = _error_in_escape(text, at)
     sent = data.decode(errors="surrogateescape")[at : at + 1].encode(errors="surrogateescape")
-    return f"invalid character {_quote(sent[0])} {phrase}" if sent else _END
+    return f"invalid character {_quote_byte(sent[0])} {phrase}" if sent else _END
 
 
-def _in_literal(text: str, at: int, literal: str) -> tuple[int, str]:
+def _error_in_literal(text: str, at: int, literal: str) -> tuple[int, str]:
     for index, wanted in enumerate(literal):
         if text[at + index : at + index + 1] != wanted:
             return at + index, f"in literal {literal} (expecting '{wanted}')"
     return at, _VALUE
 
 
-def _after_zero(text: str, at: int) -> tuple[int, str]:
+def _error_after_leading_zero(text: str, at: int) -> tuple[int, str]:
     """Return position and Go's wording of a syntax error after a number's leading zero."""
     zero = _ZERO.match(text, at)
     end = zero.end() if zero else at
@@ -71,7 +71,7 @@ def _after_zero(text: str, at: int) -> tuple[int, str]:
     return end, _VALUE
 
 
-def _in_escape(text: str, at: int) -> tuple[int, str]:
+def _error_in_escape(text: str, at: int) -> tuple[int, str]:
     if text[at + 1 : at + 2] != "u":
         return at + 1, "in string escape code"
     for index in range(at + 2, at + 6):
@@ -80,7 +80,7 @@ def _in_escape(text: str, at: int) -> tuple[int, str]:
     return at, "in string literal"
 
 
-def _quote(byte: int) -> str:
+def _quote_byte(byte: int) -> str:
     """Quote a byte as Go's JSON errors do, reading the byte as a Unicode code point."""
     character = chr(byte)
     if character in "'\\":

@@ -15,7 +15,7 @@ _ESCAPES = re.compile(
 """An escaped backslash, which begins no further escape; a surrogate pair; half of one."""
 
 
-def replaced(data: bytes) -> str:
+def decode_with_replacement(data: bytes) -> str:
     """Decode UTF-8 with one U+FFFD for each invalid byte, as Go does.
 
     Python's own `errors="replace"` gives only one for a whole truncated sequence.
@@ -23,11 +23,11 @@ def replaced(data: bytes) -> str:
     return _BAD_BYTE.sub("\ufffd", data.decode(errors="surrogateescape"))
 
 
-def repaired_json(data: bytes) -> bytes:
+def repair_json_unicode(data: bytes) -> bytes:
     """Return JSON text with U+FFFD for invalid UTF-8 and lone surrogates; positions are kept."""
     if data.isascii() and b"\\u" not in data:
         return data
-    text = replaced(data)
+    text = decode_with_replacement(data)
     if _SURROGATE.search(text):
         text = _ESCAPES.sub(lambda found: r"\ufffd" if found["lone"] else found[0], text)
     return text.encode()

@@ -33,7 +33,7 @@ import orjson
 
 from wherry.api.errors import ExpiredError
 from wherry.apiserver.cache.selection import TRIGGERS, Selection
-from wherry.apiserver.cache.storage import Codec, Entry, at_revision
+from wherry.apiserver.cache.storage import CacheEntry, EntryCodec, replace_revision
 from wherry.apiserver.cache.watcher import Watcher
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.resource import Resource
@@ -43,7 +43,7 @@ _key_of = attrgetter("key")
 _LEAST_CHANGES = 100
 
 
-class Entries:
+class SortedEntries:
     """The watch cache's entries of one resource, sorted by key.
 
     A list request takes a slice and does no look-ups: with thousands of objects the CPU caches are
@@ -51,22 +51,22 @@ class Entries:
     bisection in two plain lists, and shifts the later entries only if the key is new.
     """
 
-    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+    def __init__(self, entries: Iterable[CacheEntry] = ()) -> None:
         """Sort `entries` by key; the keys must be unique."""
         self._sorted = sorted(entries, key=_key_of)
         self._keys = [entry.key for entry in self._sorted]
         self._by_key = dict(zip(self._keys, self._sorted, strict=True))
         self.size_bytes = sum(len(entry.object) for entry in self._sorted)
 
-    def get(self, key: bytes) -> Entry | None:
+    def get(self, key: bytes) -> CacheEntry | None:
         """Return the entry at the store key `key`, or None."""
         return self._by_key.get(key)
 
-    def all(self) -> list[Entry]:
+    def all(self) -> list[CacheEntry]:
         """Return every entry."""
         return self._sorted[:]
 
-    def put(self, entry: Entry) -> Entry | None:
+    def put(self, entry: CacheEntry) -> CacheEntry | None:
         """Add or replace the entry at its key; return the replaced entry, or None."""
         at = bisect_left(self._keys, entry.key)
         old = self._by_key.get(entry.key)
@@ -80,7 +80,7 @@ class Entries:
         self._by_key[entry.key] = entry
         return old
 
-    def pop(self, key: bytes) -> Entry | None:
+    def pop(self, key: bytes) -> CacheEntry | None:
         """Remove and return the entry at the store key `key`; None if there is none."""
         old = self._by_key.pop(key, None)
         if old is not None:
@@ -89,22 +89,24 @@ class Entries:
             self.size_bytes -= len(old.object)
         return old
 
-    def between(self, start: bytes, end: bytes, most: int | None = None) -> list[Entry]:
+    def entries_in_range(
+        self, start: bytes, end: bytes, most: int | None = None
+    ) -> list[CacheEntry]:
         """Return the entries whose key is in [start, end), in order; at most `most` of them."""
-        first, behind = self._span(start, end)
+        first, behind = self._index_range(start, end)
         return self._sorted[first : behind if most is None else min(behind, first + most)]
 
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys are in [start, end)."""
-        first, behind = self._span(start, end)
+        first, behind = self._index_range(start, end)
         return behind - first
 
-    def _span(self, start: bytes, end: bytes) -> tuple[int, int]:
+    def _index_range(self, start: bytes, end: bytes) -> tuple[int, int]:
         first = bisect_left(self._keys, start)
         return first, bisect_left(self._keys, end, first)
 
 
-class Change:
+class ObjectChange:
     """One change of an object from `old` to `new`, where None means that it does not exist.
 
     The watch events for the change are built once, and shared by all watchers.
@@ -112,7 +114,9 @@ class Change:
 
     __slots__ = ("_added", "_deleted", "_modified", "key", "new", "old", "revision")
 
-    def __init__(self, key: bytes, revision: int, old: Entry | None, new: Entry | None) -> None:
+    def __init__(
+        self, key: bytes, revision: int, old: CacheEntry | None, new: CacheEntry | None
+    ) -> None:
         self.key = key
         self.revision = revision
         self.old = old
@@ -121,19 +125,19 @@ class Change:
         self._modified: WatchEvent | None = None
         self._deleted: WatchEvent | None = None
 
-    def event(self, selection: Selection) -> WatchEvent | None:
+    def event_for_selection(self, selection: Selection) -> WatchEvent | None:
         """Return the watch event that a watcher with `selection` gets; None if it gets none."""
         was = self.old is not None and selection.matches(self.old)
         if self.new is not None and selection.matches(self.new):
-            return self._put(self.new, was=was)
+            return self._added_or_modified_event(self.new, was=was)
         if was and self.old is not None:
             if self._deleted is None:
-                last = at_revision(self.old.object, self.revision)
+                last = replace_revision(self.old.object, self.revision)
                 self._deleted = WatchEvent(EventType.DELETED, last, self.revision)
             return self._deleted
         return None
 
-    def _put(self, new: Entry, *, was: bool) -> WatchEvent:
+    def _added_or_modified_event(self, new: CacheEntry, *, was: bool) -> WatchEvent:
         if was:
             if self._modified is None:
                 self._modified = WatchEvent(EventType.MODIFIED, new.object, self.revision)
@@ -143,12 +147,12 @@ class Change:
         return self._added
 
     @property
-    def size(self) -> int:
+    def retained_bytes(self) -> int:
         """Return the size in bytes of the old object, which only the change history keeps alive."""
         return len(self.old.object) if self.old is not None else 0
 
 
-class _Group:
+class _WatcherGroup:
     """The watchers that share one selection, and their events of the current batch."""
 
     __slots__ = ("batch", "selection", "watchers")
@@ -159,7 +163,7 @@ class _Group:
         self.batch: list[WatchEvent] = []
 
 
-class Progress:
+class CacheProgress:
     """The store revision that the watch caches have reached, shared by all caches of a feed.
 
     Without sharing, each write, which concerns one cache, would have to advance sixty others.
@@ -170,7 +174,7 @@ class Progress:
     def __init__(self) -> None:
         self.revision = 0
 
-    def reach(self, revision: int) -> None:
+    def advance_to(self, revision: int) -> None:
         """Advance to `revision`; a lower revision is ignored."""
         if revision > self.revision:
             self.revision = revision
@@ -188,49 +192,49 @@ class WatchCache:
         queue_events: int = 10_000,
     ) -> None:
         self.resource = resource
-        self.codec = Codec(resource)
-        self.entries = Entries()
-        self.progress = Progress()
+        self.codec = EntryCodec(resource)
+        self.entries = SortedEntries()
+        self.progress = CacheProgress()
         self.floor = 0
         """Watches may begin at this revision or later."""
         self.changed = 0
         """Revision of the last change: from it to `revision` the state is the same."""
-        self._ring: deque[Change] = deque()
+        self._ring: deque[ObjectChange] = deque()
         self._ring_events = ring_events
         self._ring_bytes_limit = ring_bytes
         self._ring_bytes = 0
         self._queue_events = queue_events
-        self._broad: dict[Any, _Group] = {}
-        self._narrow: dict[tuple[str, str], dict[Any, _Group]] = {}
-        self._triggers = [path for path in TRIGGERS if self.codec.serves(path)]
+        self._broad: dict[Any, _WatcherGroup] = {}
+        self._narrow: dict[tuple[str, str], dict[Any, _WatcherGroup]] = {}
+        self._triggers = [path for path in TRIGGERS if self.codec.supports_field(path)]
 
     # -- what the feed brings -------------------------------------------------------------
 
-    def replace(self, entries: Iterable[Entry], revision: int) -> None:
+    def replace(self, entries: Iterable[CacheEntry], revision: int) -> None:
         """Replace all entries by a list at `revision`; every watch ends with 410 Gone."""
         self.end_watches(ExpiredError("the watch cache was rebuilt: list again"))
-        self.entries = Entries(entries)
+        self.entries = SortedEntries(entries)
         self._ring.clear()
         self._ring_bytes = 0
         self.progress.revision = self.floor = self.changed = revision
 
-    def apply(self, changes: Sequence[tuple[bytes, Entry | None, int]], revision: int) -> None:
+    def apply(self, changes: Sequence[tuple[bytes, CacheEntry | None, int]], revision: int) -> None:
         """Apply (key, new entry or None, revision) in order; the state is then at `revision`."""
-        touched: dict[int, _Group] = {}
+        touched: dict[int, _WatcherGroup] = {}
         for key, new, at in changes:
             old = self.entries.pop(key) if new is None else self.entries.put(new)
             if new is None and old is None:
                 continue
-            change = Change(key, at, old, new)
-            self._remember(change)
-            for group in self._candidates(change):
-                event = change.event(group.selection)
+            change = ObjectChange(key, at, old, new)
+            self._append_to_history(change)
+            for group in self._candidate_groups(change):
+                event = change.event_for_selection(group.selection)
                 if event is not None:
                     group.batch.append(event)
                     touched[id(group)] = group
-        self.progress.reach(revision)
+        self.progress.advance_to(revision)
         for group in touched.values():
-            self._deliver(group, group.batch)
+            self._deliver_events(group, group.batch)
             group.batch = []
 
     @property
@@ -238,78 +242,82 @@ class WatchCache:
         """Return the store revision that the cache has reached."""
         return self.progress.revision
 
-    def _remember(self, change: Change) -> None:
+    def _append_to_history(self, change: ObjectChange) -> None:
         self._ring.append(change)
-        self._ring_bytes += change.size
+        self._ring_bytes += change.retained_bytes
         self.changed = change.revision
         most_bytes = max(self._ring_bytes_limit, self.entries.size_bytes // 2)
         while len(self._ring) > self._ring_events or self._ring_bytes > most_bytes:
-            self._forget_oldest()
+            self._drop_oldest_change()
 
-    def forget(self, compacted: int) -> None:
+    def compact_history(self, compacted: int) -> None:
         """Drop changes up to the store's `compacted` revision; as upstream, keep the last 100.
 
         Otherwise the history of a quiet kind would grow for days before it reached its bounds.
         """
         while len(self._ring) > _LEAST_CHANGES and self._ring[0].revision <= compacted:
-            self._forget_oldest()
+            self._drop_oldest_change()
 
-    def _forget_oldest(self) -> None:
+    def _drop_oldest_change(self) -> None:
         oldest = self._ring.popleft()
-        self._ring_bytes -= oldest.size
+        self._ring_bytes -= oldest.retained_bytes
         self.floor = oldest.revision
 
-    def _candidates(self, change: Change) -> Iterator[_Group]:
+    def _candidate_groups(self, change: ObjectChange) -> Iterator[_WatcherGroup]:
         yield from self._broad.values()
         if not self._narrow:
             return
         for path in self._triggers:
-            read = self.codec.field(path)
+            read = self.codec.field_reader(path)
             values = {read(entry.index) for entry in (change.old, change.new) if entry is not None}
             for value in values:
                 yield from self._narrow.get((path, value), {}).values()
 
-    def _deliver(self, group: _Group, events: Sequence[WatchEvent]) -> None:
+    def _deliver_events(self, group: _WatcherGroup, events: Sequence[WatchEvent]) -> None:
         lost = [watcher for watcher in group.watchers if not watcher.push(events)]
         for watcher in lost:
-            self.close(watcher)
+            self.close_watcher(watcher)
 
     # -- reading --------------------------------------------------------------------------
 
-    def get(self, key: bytes) -> Entry | None:
+    def get(self, key: bytes) -> CacheEntry | None:
         """Return the cached entry at the store key `key`, or None."""
         return self.entries.get(key)
 
-    def scan(self, namespace: str = "", start: bytes = b"", most: int | None = None) -> list[Entry]:
+    def scan(
+        self, namespace: str = "", start: bytes = b"", most: int | None = None
+    ) -> list[CacheEntry]:
         """Return up to `most` entries of a namespace ("": all), in key order from key `start`."""
-        return self.entries.between(*self._range(namespace, start), most)
+        return self.entries.entries_in_range(*self._key_range(namespace, start), most)
 
     def count(self, namespace: str = "", start: bytes = b"") -> int:
         """Return the number of entries of a namespace ("": all) from key `start` on."""
-        return self.entries.count(*self._range(namespace, start))
+        return self.entries.count(*self._key_range(namespace, start))
 
-    def scan_at(self, revision: int, namespace: str, start: bytes) -> tuple[Iterator[Entry], int]:
+    def scan_at_revision(
+        self, revision: int, namespace: str, start: bytes
+    ) -> tuple[Iterator[CacheEntry], int]:
         """Return a namespace's entries from key `start`, and their number, as of `revision`.
 
         Later changes are undone, so `revision` must not be below `floor`.
         """
-        first, end = self._range(namespace, start)
-        then: dict[bytes, Entry | None] = {}
+        first, end = self._key_range(namespace, start)
+        then: dict[bytes, CacheEntry | None] = {}
         for change in self.changes_after(revision):
             if first <= change.key < end:
                 then.setdefault(change.key, change.old)
-        current = self.entries.between(first, end)
+        current = self.entries.entries_in_range(first, end)
         deleted = [old for key, old in then.items() if old is not None and self.get(key) is None]
         created = sum(old is None and self.get(key) is not None for key, old in then.items())
         kept = (old for entry in current if (old := then.get(entry.key, entry)) is not None)
         entries = heapq.merge(kept, sorted(deleted, key=_key_of), key=_key_of)
         return iter(entries), len(current) - created + len(deleted)
 
-    def _range(self, namespace: str, start: bytes) -> tuple[bytes, bytes]:
-        prefix = self.resource.prefix(namespace)
+    def _key_range(self, namespace: str, start: bytes) -> tuple[bytes, bytes]:
+        prefix = self.resource.key_prefix(namespace)
         return max(prefix, start), prefix_end(prefix)
 
-    def select(self, selection: Selection) -> list[Entry]:
+    def select(self, selection: Selection) -> list[CacheEntry]:
         """Return every selected object in key order."""
         found = self.scan(selection.namespace)
         return found if selection.everything else [e for e in found if selection.matches(e)]
@@ -324,10 +332,12 @@ class WatchCache:
         """
         if since < self.floor:
             raise ExpiredError(f"too old resource version: {since} ({self.floor})")
-        events = (change.event(selection) for change in self.changes_after(since))
-        return self._open(selection, [e for e in events if e is not None], bookmarks=bookmarks)
+        events = (change.event_for_selection(selection) for change in self.changes_after(since))
+        return self._register_watcher(
+            selection, [e for e in events if e is not None], bookmarks=bookmarks
+        )
 
-    def changes_after(self, revision: int) -> list[Change]:
+    def changes_after(self, revision: int) -> list[ObjectChange]:
         """Return the retained changes after `revision`, oldest first.
 
         The list is complete only if `revision` is not below `floor`.
@@ -336,7 +346,7 @@ class WatchCache:
         changes.reverse()
         return changes
 
-    def watch_state(
+    def watch_with_initial_events(
         self, selection: Selection, *, bookmarks: bool = False, mark_end: bool = False
     ) -> Watcher:
         """Open a watch that begins with an ADDED event for each selected object.
@@ -348,28 +358,30 @@ class WatchCache:
         entries = sorted(self.select(selection), key=lambda e: e.revision)
         events = [WatchEvent(EventType.ADDED, e.object, e.revision) for e in entries]
         if mark_end:
-            events.append(self.bookmark(initial_events_end=True))
-        return self._open(selection, events, bookmarks=bookmarks)
+            events.append(self.bookmark_event(initial_events_end=True))
+        return self._register_watcher(selection, events, bookmarks=bookmarks)
 
-    def _open(self, selection: Selection, events: list[WatchEvent], *, bookmarks: bool) -> Watcher:
+    def _register_watcher(
+        self, selection: Selection, events: list[WatchEvent], *, bookmarks: bool
+    ) -> Watcher:
         watcher = Watcher(selection, bookmarks=bookmarks, limit=self._queue_events)
-        watcher.start(events)
-        groups = self._groups_of(selection)
+        watcher.queue_initial_events(events)
+        groups = self._groups_for_selection(selection)
         group = groups.get(selection.key)
         if group is None:
-            group = groups[selection.key] = _Group(selection)
+            group = groups[selection.key] = _WatcherGroup(selection)
         group.watchers[watcher] = None
         return watcher
 
-    def _groups_of(self, selection: Selection) -> dict[Any, _Group]:
+    def _groups_for_selection(self, selection: Selection) -> dict[Any, _WatcherGroup]:
         if selection.trigger is None:
             return self._broad
         return self._narrow.setdefault(selection.trigger, {})
 
-    def close(self, watcher: Watcher) -> None:
+    def close_watcher(self, watcher: Watcher) -> None:
         """End a watch and unregister its watcher; calling this twice is harmless."""
         watcher.end()
-        groups = self._groups_of(watcher.selection)
+        groups = self._groups_for_selection(watcher.selection)
         group = groups.get(watcher.selection.key)
         if group is not None:
             group.watchers.pop(watcher, None)
@@ -393,7 +405,7 @@ class WatchCache:
             groups += narrow.values()
         return [watcher for group in groups for watcher in group.watchers]
 
-    def bookmark(self, *, initial_events_end: bool = False) -> WatchEvent:
+    def bookmark_event(self, *, initial_events_end: bool = False) -> WatchEvent:
         """Return a BOOKMARK watch event with the cache's current revision."""
         metadata: dict[str, Any] = {"resourceVersion": str(self.revision)}
         if initial_events_end:
@@ -405,7 +417,7 @@ class WatchCache:
 
     def send_bookmarks(self) -> None:
         """Send a BOOKMARK event to every watcher that set `allowWatchBookmarks`."""
-        batch = [self.bookmark()]
+        batch = [self.bookmark_event()]
         for watcher in self.watchers():
             if watcher.bookmarks and not watcher.push(batch):
-                self.close(watcher)
+                self.close_watcher(watcher)

@@ -1,4 +1,4 @@
-"""`Cursor`: keeps an index in step with a watch cache, at no cost to writes.
+"""`ChangeCursor`: keeps an index in step with a watch cache, at no cost to writes.
 
 The owner of the index calls `advance()` before it reads. The index is then exactly as new as the
 cache, so a client that has seen an object in a watch is never judged by an older state.
@@ -6,11 +6,11 @@ cache, so a client that has seen an object in a watch is never judged by an olde
 
 from collections.abc import Callable
 
-from wherry.apiserver.cache.cache import Entries, WatchCache
-from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.cache.cache import SortedEntries, WatchCache
+from wherry.apiserver.cache.storage import CacheEntry
 
 
-class Cursor:
+class ChangeCursor:
     """Keeps an index up to date by applying a watch cache's changes on each `advance()`.
 
     Args:
@@ -23,13 +23,13 @@ class Cursor:
     def __init__(
         self,
         cache: WatchCache,
-        apply: Callable[[Entry | None, Entry | None], None],
+        apply: Callable[[CacheEntry | None, CacheEntry | None], None],
         clear: Callable[[], None],
     ) -> None:
         self._cache = cache
         self._apply = apply
         self._clear = clear
-        self._entries: Entries | None = None  # a cache that is rebuilt gets new ones
+        self._entries: SortedEntries | None = None  # a cache that is rebuilt gets new ones
         self._revision = 0
 
     def advance(self) -> None:

@@ -20,8 +20,8 @@ from typing import Protocol
 from sortedcontainers import SortedKeyList
 
 from wherry.api.errors import InternalError, UnavailableError
-from wherry.apiserver.cache.cache import Progress, WatchCache
-from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.cache.cache import CacheProgress, WatchCache
+from wherry.apiserver.cache.storage import CacheEntry
 from wherry.client.backoff import Backoff
 from wherry.store.kv import (
     CompactedError,
@@ -32,14 +32,14 @@ from wherry.store.kv import (
     WatchBatch,
     prefix_end,
 )
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 
 _LOG = logging.getLogger(__name__)
 _ALL = b"\0"
 """As key and end of a range: every key there is."""
 
 
-class Follower(Protocol):
+class FeedSubscriber(Protocol):
     """Receives from the feed every change of the store's keys below one prefix."""
 
     @property
@@ -55,65 +55,68 @@ class Follower(Protocol):
         """Replace the follower's state by `kvs`, the store's keys at `revision`."""
         ...
 
-    def follow(self, events: Sequence[Event], revision: int) -> None:
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:
         """Apply a non-empty batch of store events in order; the state is then at `revision`."""
         ...
 
 
-class CacheFollower:
-    """A `Follower` that applies the store's changes to one `WatchCache`."""
+class CacheSubscriber:
+    """A `FeedSubscriber` that applies the store's changes to one `WatchCache`."""
 
     def __init__(self, cache: WatchCache) -> None:
         self.cache = cache
 
     @property
     def prefix(self) -> bytes:
-        return self.cache.resource.prefix()
+        return self.cache.resource.key_prefix()
 
     def owns(self, key: bytes) -> bool:
         """Tell whether a key is of this cache's resource, and not of one with a longer prefix."""
-        return self.cache.resource.owns(key)
+        return self.cache.resource.owns_key(key)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:
         """Replace the watch cache's content by these keys, at `revision`."""
-        entries = (self._entry(kv) for kv in kvs)
+        entries = (self._decode_entry(kv) for kv in kvs)
         self.cache.replace((e for e in entries if e is not None), revision)
 
-    def follow(self, events: Sequence[Event], revision: int) -> None:
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:
         """Apply a batch of the store's events to the watch cache."""
         changes = [
-            (e.kv.key, None if e.deleted else self._entry(e.kv), e.kv.mod_revision) for e in events
+            (e.kv.key, None if e.deleted else self._decode_entry(e.kv), e.kv.mod_revision)
+            for e in events
         ]
         self.cache.apply(changes, revision)
 
-    def _entry(self, kv: KeyValue) -> Entry | None:
+    def _decode_entry(self, kv: KeyValue) -> CacheEntry | None:
         """Decode a stored value into a cache entry; None if it is not an object of the kind.
 
         Such a value, written with etcdctl for example, is logged and treated as absent.
         """
         try:
-            return self.cache.codec.entry(kv.key, kv.value, kv.mod_revision)
+            return self.cache.codec.decode_entry(kv.key, kv.value, kv.mod_revision)
         except InternalError as error:
             _LOG.warning("ignored: %s", error)
             return None
 
 
-class Feed:
+class StoreFeed:
     """Watches the whole store, and passes each change to the follower that owns its key."""
 
-    def __init__(self, store: Store, followers: Sequence[Follower], *, rng: random.Random) -> None:
+    def __init__(
+        self, store: Store, followers: Sequence[FeedSubscriber], *, rng: random.Random
+    ) -> None:
         self._store = store
         self._followers = list(followers)
         self._backoff = Backoff(rng, first_s=0.05, most_s=5.0)
         self._waiting = SortedKeyList(key=itemgetter(0))  # (revision, future)
-        self._routes: dict[bytes, list[Follower]] = {}
-        self._progress = Progress()
+        self._routes: dict[bytes, list[FeedSubscriber]] = {}
+        self._progress = CacheProgress()
         self._loaded = False  # until everything has been read, and while it must be read again
         self._moving = asyncio.Lock()
         """Held while the followers go on to another revision, or get one more."""
         self.synced = asyncio.Event()
         for follower in followers:
-            if isinstance(follower, CacheFollower):
+            if isinstance(follower, CacheSubscriber):
                 follower.cache.progress = self._progress
 
     @property
@@ -127,11 +130,11 @@ class Feed:
             try:
                 if not self._loaded:
                     async with self._moving:
-                        await self._load()
+                        await self._load_all()
                     self._backoff.reset()
                 async for batch in self._store.watch(_ALL, _ALL, revision=self.revision):
                     async with self._moving:
-                        self._apply(batch)
+                        self._dispatch_batch(batch)
             except (CompactedError, FutureRevisionError) as error:
                 # The second only happens when a store was restored from an older copy.
                 _LOG.warning("relisting everything, was at revision %d: %s", self.revision, error)
@@ -140,7 +143,7 @@ class Feed:
                 _LOG.warning("the store is unavailable: %s", error)
                 await asyncio.sleep(self._backoff.next_s())
 
-    async def join(self, follower: CacheFollower) -> None:
+    async def subscribe(self, follower: CacheSubscriber) -> None:
         """Start feeding one more cache, loading it at the revision that the other caches have.
 
         The other caches get no events until the load is done.
@@ -148,11 +151,11 @@ class Feed:
         async with self._moving:
             follower.cache.progress = self._progress
             if self._loaded:
-                follower.reset(*await self._read(follower, self.revision))
+                follower.reset(*await self._read_keys(follower, self.revision))
             self._followers.append(follower)
             self._routes.clear()
 
-    def leave(self, follower: CacheFollower) -> None:
+    def unsubscribe(self, follower: CacheSubscriber) -> None:
         """Stop feeding a cache.
 
         The list of followers is replaced, since a load may be iterating it.
@@ -160,17 +163,17 @@ class Feed:
         self._followers = [each for each in self._followers if each is not follower]
         self._routes.clear()
 
-    def current_at(self, revision: int) -> bool:
+    def has_reached(self, revision: int) -> bool:
         """Tell whether the caches have reached `revision`; for 0, whether they were ever loaded."""
         current = self._loaded and self.revision >= revision
         return self.synced.is_set() and (current or not revision)
 
-    async def wait_for(self, revision: int, timeout_s: float | None) -> bool:
+    async def wait_for_revision(self, revision: int, timeout_s: float | None) -> bool:
         """Wait until the caches have reached `revision`; return False after `timeout_s`.
 
         With a `timeout_s` of None there is no time limit.
         """
-        if self.current_at(revision):
+        if self.has_reached(revision):
             return True
         moved: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         waiter = (revision, moved)
@@ -184,38 +187,40 @@ class Feed:
             self._waiting.discard(waiter)
         return True
 
-    async def _load(self) -> None:
+    async def _load_all(self) -> None:
         revision = 0
-        loaded: list[tuple[Follower, list[KeyValue]]] = []
+        loaded: list[tuple[FeedSubscriber, list[KeyValue]]] = []
         for follower in self._followers:
-            kvs, revision = await self._read(follower, revision)
+            kvs, revision = await self._read_keys(follower, revision)
             loaded.append((follower, kvs))
         for follower, kvs in loaded:
             follower.reset(kvs, revision)
         self._progress.revision = revision
         self._loaded = True
         self.synced.set()
-        self._wake()
+        self._wake_revision_waiters()
 
-    async def _read(self, follower: Follower, revision: int) -> tuple[list[KeyValue], int]:
+    async def _read_keys(
+        self, follower: FeedSubscriber, revision: int
+    ) -> tuple[list[KeyValue], int]:
         """Return a follower's keys at `revision` (0: the latest), and the revision read."""
         kvs: list[KeyValue] = []
         start, end = follower.prefix, prefix_end(follower.prefix)
-        async for page in pages(self._store.range, start, end, revision):
+        async for page in iter_pages(self._store.range, start, end, revision):
             kvs += [kv for kv in page.kvs if follower.owns(kv.key)]
         return kvs, page.revision
 
-    def _apply(self, batch: WatchBatch) -> None:
-        concerned: dict[Follower, list[Event]] = {}
+    def _dispatch_batch(self, batch: WatchBatch) -> None:
+        concerned: dict[FeedSubscriber, list[Event]] = {}
         for event in batch.events:
-            for follower in self._route(event.kv.key):
+            for follower in self._subscribers_for_key(event.kv.key):
                 concerned.setdefault(follower, []).append(event)
         for follower, events in concerned.items():
-            follower.follow(events, batch.revision)
-        self._progress.reach(batch.revision)
-        self._wake()
+            follower.apply_events(events, batch.revision)
+        self._progress.advance_to(batch.revision)
+        self._wake_revision_waiters()
 
-    def _route(self, key: bytes) -> list[Follower]:
+    def _subscribers_for_key(self, key: bytes) -> list[FeedSubscriber]:
         """Return the followers that own `key`, cached by the key's part up to the last "/".
 
         There are few such directories. The result for a key without a "/" is not cached.
@@ -231,7 +236,7 @@ class Feed:
             self._routes[directory] = found
         return found
 
-    def _wake(self) -> None:
+    def _wake_revision_waiters(self) -> None:
         while self._waiting and self._waiting[0][0] <= self.revision:
             _, moved = self._waiting.pop(0)
             if not moved.done():

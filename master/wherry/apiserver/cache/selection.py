@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from wherry.api.errors import BadRequestError, InvalidSelectorError
 from wherry.api.selectors import FieldTerm, Requirement, parse_fields, parse_labels
-from wherry.apiserver.cache.storage import Codec, Entry
+from wherry.apiserver.cache.storage import CacheEntry, EntryCodec
 
 TRIGGERS = ("spec.nodeName", "metadata.name")
 """Fields that most watchers differ in: an agent watches its node's pods, a client one object.
@@ -18,7 +18,7 @@ class Selection:
     Two selections with an equal `key` select the same objects.
     """
 
-    def __init__(self, codec: Codec, namespace: str, labels: str, fields: str) -> None:
+    def __init__(self, codec: EntryCodec, namespace: str, labels: str, fields: str) -> None:
         """Compile the selectors of a list or watch.
 
         Args:
@@ -41,9 +41,12 @@ class Selection:
         self.everything = not labels and not terms
         self.trigger: tuple[str, str] | None = None
         for term in terms:
-            if not codec.serves(term.path):
-                raise BadRequestError(resource.unknown_field(term.path))
-        self._terms = [(codec.field(path), asked) for path, asked in _by_path(terms).items()]
+            if not codec.supports_field(term.path):
+                raise BadRequestError(resource.unknown_field_message(term.path))
+        self._terms = [
+            (codec.field_reader(path), asked)
+            for path, asked in _requirements_by_path(terms).items()
+        ]
         for path in TRIGGERS:
             pinned = [t.value for t in terms if t.path == path and not t.negate]
             if pinned:
@@ -57,7 +60,7 @@ class Selection:
             if one.op in ("notin", "!exists"):
                 self._banned.setdefault(one.key, []).append(one)
 
-    def matches(self, entry: Entry) -> bool:
+    def matches(self, entry: CacheEntry) -> bool:
         """Tell whether a cached object matches the namespace, label and field selectors."""
         index = entry.index
         meta = index.metadata
@@ -70,13 +73,13 @@ class Selection:
             if labels.get(key) not in values:
                 return False
         for read, asked in self._terms:
-            if not asked.holds(read(index)):
+            if not asked.matches(read(index)):
                 return False
         return all(r.matches(labels) for r in self._needed) and not (
-            self._banned and self._has_banned(labels)
+            self._banned and self._has_excluded_label(labels)
         )
 
-    def _has_banned(self, labels: Mapping[str, str]) -> bool:
+    def _has_excluded_label(self, labels: Mapping[str, str]) -> bool:
         """Tell whether a `notin`, `!=` or `!key` requirement rejects one of `labels`.
 
         The loop is over the labels, since a selector may have thousands of such requirements.
@@ -85,21 +88,21 @@ class Selection:
 
 
 @dataclass(slots=True)
-class _Asked:
+class _FieldRequirement:
     """The `=` and `!=` requirements of a field selector on one field."""
 
     wanted: set[str] | None = None
     """The values that the field must equal; if there are several, nothing matches."""
     refused: set[str] = field(default_factory=set)
 
-    def holds(self, value: str) -> bool:
+    def matches(self, value: str) -> bool:
         return value not in self.refused and (self.wanted is None or self.wanted == {value})
 
 
-def _by_path(terms: Iterable[FieldTerm]) -> dict[str, _Asked]:
-    found: dict[str, _Asked] = {}
+def _requirements_by_path(terms: Iterable[FieldTerm]) -> dict[str, _FieldRequirement]:
+    found: dict[str, _FieldRequirement] = {}
     for term in terms:
-        asked = found.setdefault(term.path, _Asked())
+        asked = found.setdefault(term.path, _FieldRequirement())
         if term.negate:
             asked.refused.add(term.value)
         else:

@@ -6,7 +6,7 @@ A stored value is the object's JSON with `metadata` first and without resourceVe
 
 The store's revision *is* the resourceVersion. It is spliced in behind the fixed head when the
 object is sent, so neither a list nor a watch event parses or encodes JSON. The fields that
-selectors read are decoded once for each write into an `Entry.index`; everything else stays bytes.
+selectors read are decoded once for each write into an `CacheEntry.index`; everything else stays bytes.
 """
 
 from collections.abc import Callable
@@ -42,43 +42,43 @@ _FIELD_UNSET = {
 """How Kubernetes prints a field that is absent; "" for all others."""
 
 
-class _Struct(msgspec.Struct, frozen=True, gc=False):
+class _IndexStruct(msgspec.Struct, frozen=True, gc=False):
     """The base of the watch cache's index structs: frozen and acyclic, so the GC skips them."""
 
 
-class Owner(_Struct, frozen=True, gc=False):
+class IndexedOwner(_IndexStruct, frozen=True, gc=False):
     """The part of an ownerReference that the watch cache indexes: the uid."""
 
     uid: str = ""
 
 
-class IndexMeta(_Struct, frozen=True, gc=False, rename="camel"):
+class IndexMeta(_IndexStruct, frozen=True, gc=False, rename="camel"):
     """The metadata that the watch cache indexes for every object."""
 
     name: str = ""
     namespace: str = ""
     uid: str = ""
     labels: dict[str, str] = {}
-    owner_references: tuple[Owner, ...] = ()
+    owner_references: tuple[IndexedOwner, ...] = ()
     deletion_timestamp: str | None = None
 
 
-class Index(_Struct, frozen=True, gc=False):
+class IndexedFields(_IndexStruct, frozen=True, gc=False):
     """The indexed part of an object; each kind adds its field-selector fields."""
 
     metadata: IndexMeta = IndexMeta()
 
 
-class Entry(_Struct, frozen=True, gc=False):
+class CacheEntry(_IndexStruct, frozen=True, gc=False):
     """A cached object: its store key, revision, JSON with resourceVersion, and indexed fields."""
 
     key: bytes
     revision: int
     object: bytes
-    index: Index
+    index: IndexedFields
 
     @property
-    def value(self) -> bytes:
+    def stored_value(self) -> bytes:
         """Return the object's JSON as the store has it, without resourceVersion."""
         return without_revision(self.object)
 
@@ -110,7 +110,7 @@ def without_revision(obj: bytes) -> bytes:
     return HEAD + obj[obj.index(b",") + 1 :]
 
 
-def at_revision(obj: bytes, revision: int) -> bytes:
+def replace_revision(obj: bytes, revision: int) -> bytes:
     """Replace the resourceVersion in bytes that came from `with_revision`."""
     return b'{"metadata":{"resourceVersion":"%d",%b' % (revision, obj[obj.index(b",") + 1 :])
 
@@ -127,7 +127,7 @@ def decode(value: bytes) -> dict[str, Any]:
     return obj
 
 
-class Codec:
+class EntryCodec:
     """Decodes one resource's stored values into cache entries, and reads selectable fields."""
 
     def __init__(self, resource: Resource) -> None:
@@ -136,7 +136,7 @@ class Codec:
             path for path in resource.field_selectors if (resource.kind, path) != (POD, _POD_IPS)
         ]
         paths = ["metadata.name", "metadata.namespace", *own]
-        self._readers = {path: _reader(path) for path in paths}
+        self._readers = {path: _build_field_reader(path) for path in paths}
         if resource.kind == POD:
             self._readers[_POD_IPS] = lambda _: ""
         if resource.kind == EVENT:  # those of events.k8s.io have no source
@@ -144,7 +144,7 @@ class Codec:
             self._readers["source"] = lambda index: source(index) or reporter(index)
         self._decode = _index_decoder(tuple(_FIELD_AT.get(path, path) for path in own))
 
-    def entry(self, key: bytes, value: bytes, revision: int) -> Entry:
+    def decode_entry(self, key: bytes, value: bytes, revision: int) -> CacheEntry:
         """Return the cache entry for a stored value, with its indexed fields decoded.
 
         Raises:
@@ -159,22 +159,22 @@ class Codec:
             index = self._decode(value)
         except msgspec.MsgspecError as error:
             raise InternalError(f"{key.decode(errors='replace')}: {error}") from error
-        return Entry(key, revision, with_revision(value, revision), index)
+        return CacheEntry(key, revision, with_revision(value, revision), index)
 
-    def serves(self, path: str) -> bool:
+    def supports_field(self, path: str) -> bool:
         """Tell whether a field selector may name `path`."""
-        return self.resource.selects(path)
+        return self.resource.supports_field_selector(path)
 
-    def field(self, path: str) -> Callable[[Index], str]:
+    def field_reader(self, path: str) -> Callable[[IndexedFields], str]:
         """Return a function that reads the field-selector field `path` from an entry's index."""
         return self._readers[path]
 
 
-def _reader(path: str) -> Callable[[Index], str]:
+def _build_field_reader(path: str) -> Callable[[IndexedFields], str]:
     get = attrgetter(_FIELD_AT.get(path, path))
     unset = _FIELD_UNSET.get(path, "")
 
-    def read(index: Index) -> str:
+    def read_field(index: IndexedFields) -> str:
         value = get(index)
         if isinstance(value, str):
             return value or unset
@@ -182,11 +182,11 @@ def _reader(path: str) -> Callable[[Index], str]:
             return unset
         return str(value).lower() if isinstance(value, bool) else str(value)
 
-    return read
+    return read_field
 
 
 @lru_cache(maxsize=64)  # most kinds have no selectable field, and share one decoder
-def _index_decoder(paths: tuple[str, ...]) -> Callable[[bytes], Index]:
+def _index_decoder(paths: tuple[str, ...]) -> Callable[[bytes], IndexedFields]:
     """Return a decoder of just these dotted paths, which gives absent ones as None."""
     tree: dict[str, Any] = {}
     for path in paths:
@@ -196,9 +196,9 @@ def _index_decoder(paths: tuple[str, ...]) -> Callable[[bytes], Index]:
             node = node.setdefault(parent, {})
         node[leaf] = None
     struct = msgspec.defstruct(
-        "ResourceIndex", _struct_fields(tree), bases=(Index,), frozen=True, gc=False
+        "ResourceIndex", _struct_fields(tree), bases=(IndexedFields,), frozen=True, gc=False
     )
-    return msgspec.json.Decoder(cast("type[Index]", struct)).decode
+    return msgspec.json.Decoder(cast("type[IndexedFields]", struct)).decode
 
 
 def _struct_fields(tree: dict[str, Any]) -> list[tuple[str, Any, Any]]:
@@ -208,7 +208,7 @@ def _struct_fields(tree: dict[str, Any]) -> list[tuple[str, Any, Any]]:
             fields.append((name, str | int | float | bool | None, None))
         else:
             struct = msgspec.defstruct(
-                f"Index_{name}", _struct_fields(below), bases=(_Struct,), frozen=True, gc=False
+                f"Index_{name}", _struct_fields(below), bases=(_IndexStruct,), frozen=True, gc=False
             )
             fields.append((name, struct, struct()))
     return fields

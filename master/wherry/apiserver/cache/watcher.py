@@ -37,11 +37,11 @@ class Watcher:
         self._push: Push | None = None  # only while the consumer waits and nothing is queued
 
     @property
-    def ended(self) -> bool:
+    def has_ended(self) -> bool:
         """Tell whether the watch has ended, so that no more events will be queued."""
         return self._ended
 
-    def start(self, events: Sequence[WatchEvent]) -> None:
+    def queue_initial_events(self, events: Sequence[WatchEvent]) -> None:
         """Queue a watch's initial events, which do not count towards the queue's limit."""
         self._pending.extend(events)
         self._limit += len(self._pending)

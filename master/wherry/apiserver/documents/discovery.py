@@ -14,15 +14,15 @@ from typing import Any
 
 import orjson
 
-from wherry.apiserver.documents.document import Document
+from wherry.apiserver.documents.document import CachedDocument
 from wherry.kinds.catalogue import Catalogue
-from wherry.kinds.custom.version import priority
+from wherry.kinds.custom.version import version_sort_key
 from wherry.kinds.resource import Resource, Subresource
 
 _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={};as=APIGroupDiscoveryList"
 
 
-def aggregated_version(accept: str) -> str | None:
+def preferred_discovery_version(accept: str) -> str | None:
     """Return the aggregated discovery version (v2, v2beta1) that an Accept header prefers.
 
     Return None if the header prefers legacy discovery.
@@ -46,10 +46,10 @@ class Discovery:
         self._catalogue = catalogue
         self._known = 0
         self._grouped: dict[str, dict[str, list[Resource]]] = {}
-        self._documents: dict[tuple[str, ...], Document] = {}
+        self._documents: dict[tuple[str, ...], CachedDocument] = {}
 
     @property
-    def _groups(self) -> dict[str, dict[str, list[Resource]]]:
+    def _resources_by_group(self) -> dict[str, dict[str, list[Resource]]]:
         """Return the served resources by API group and version.
 
         If the catalogue has changed, they are regrouped and the cached documents are dropped.
@@ -57,73 +57,79 @@ class Discovery:
         if self._known != self._catalogue.version:
             self._known, self._grouped = self._catalogue.version, {}
             self._documents.clear()
-            for row in self._catalogue.rows:
+            for row in self._catalogue.served_resources:
                 versions = self._grouped.setdefault(row.kind.group, {})
                 versions.setdefault(row.kind.version, []).append(row)
             for group, versions in self._grouped.items():
-                self._grouped[group] = {v: versions[v] for v in sorted(versions, key=priority)}
+                self._grouped[group] = {
+                    v: versions[v] for v in sorted(versions, key=version_sort_key)
+                }
                 for rows in versions.values():
                     rows.sort(key=lambda row: row.kind.plural)  # the order of `kubectl get all`
         return self._grouped
 
-    def core(self, address: str) -> Document:
+    def api_versions(self, address: str) -> CachedDocument:
         """Return the APIVersions document of `/api`, with `address` as the `serverAddress`."""
         body = {
             "kind": "APIVersions",
-            "versions": list(self._groups.get("", ())),
+            "versions": list(self._resources_by_group.get("", ())),
             "serverAddressByClientCIDRs": [{"clientCIDR": "0.0.0.0/0", "serverAddress": address}],
         }
-        return self._document(("core", address), body)
+        return self._cached_document(("core", address), body)
 
-    def groups(self) -> Document:
+    def api_group_list(self) -> CachedDocument:
         """Return the APIGroupList of `/apis` (legacy discovery)."""
-        groups = [_group(name, list(versions)) for name, versions in self._groups.items() if name]
-        return self._document(
+        groups = [
+            _group_entry(name, list(versions))
+            for name, versions in self._resources_by_group.items()
+            if name
+        ]
+        return self._cached_document(
             ("groups",), {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
         )
 
-    def group(self, name: str) -> Document | None:
+    def api_group(self, name: str) -> CachedDocument | None:
         """Return the APIGroup document of `/apis/<name>`, None if there is no such group."""
-        versions = self._groups.get(name)
+        versions = self._resources_by_group.get(name)
         if not name or versions is None:
             return None
         head = {"kind": "APIGroup", "apiVersion": "v1"}
-        return self._document(("group", name), head | _group(name, list(versions)))
+        return self._cached_document(("group", name), head | _group_entry(name, list(versions)))
 
-    def paths(self) -> list[str]:
+    def document_paths(self) -> list[str]:
         """Return the URL paths of all legacy discovery documents."""
         found = ["/api", "/apis"]
-        for group, versions in self._groups.items():
+        for group, versions in self._resources_by_group.items():
             root = f"/apis/{group}" if group else "/api"
             found += [root] if group else []
             found += [f"{root}/{version}" for version in versions]
         return found
 
-    def resources(self, group: str, version: str) -> Document | None:
+    def api_resource_list(self, group: str, version: str) -> CachedDocument | None:
         """Return the APIResourceList of a group ("": core) and version; None if not served."""
-        rows = self._groups.get(group, {}).get(version)
+        rows = self._resources_by_group.get(group, {}).get(version)
         if rows is None:
             return None
         entries: list[dict[str, Any]] = []
         for row in rows:
-            entries.append(_resource(row))
-            entries += [_subresource(row, sub) for sub in row.subresources]
+            entries.append(_resource_entry(row))
+            entries += [_subresource_entry(row, sub) for sub in row.subresources]
         content = {
             "kind": "APIResourceList",
             **({"apiVersion": "v1"} if group else {}),
             "groupVersion": rows[0].kind.api_version,
             "resources": entries,
         }
-        return self._document(("resources", group, version), content)
+        return self._cached_document(("resources", group, version), content)
 
-    def aggregated(self, version: str, *, core: bool) -> Document:
+    def aggregated_discovery(self, version: str, *, core: bool) -> CachedDocument:
         """Return the APIGroupDiscoveryList of `/api` if `core`, else that of `/apis`.
 
         `version` is the version of the discovery format, v2 or v2beta1.
         """
         items = [
             _aggregated_group(name, versions)
-            for name, versions in self._groups.items()
+            for name, versions in self._resources_by_group.items()
             if core == (name == "")
         ]
         content = {
@@ -133,35 +139,35 @@ class Discovery:
             "items": items,
         }
         key = ("aggregated", version, "core" if core else "groups")
-        return self._document(key, content, _AGGREGATED.format(version))
+        return self._cached_document(key, content, _AGGREGATED.format(version))
 
-    def _document(
+    def _cached_document(
         self, key: tuple[str, ...], content: dict[str, Any], media: str = "application/json"
-    ) -> Document:
+    ) -> CachedDocument:
         known = self._documents.get(key)
         if known is None:
-            known = self._documents[key] = Document(orjson.dumps(content), media)
+            known = self._documents[key] = CachedDocument(orjson.dumps(content), media)
         return known
 
 
-def _group(name: str, versions: list[str]) -> dict[str, Any]:
+def _group_entry(name: str, versions: list[str]) -> dict[str, Any]:
     entries = [{"groupVersion": f"{name}/{version}", "version": version} for version in versions]
     return {"name": name, "versions": entries, "preferredVersion": entries[0]}
 
 
-def _names(row: Resource) -> dict[str, Any]:
+def _short_names_and_categories(row: Resource) -> dict[str, Any]:
     named = {"shortNames": row.short_names, "categories": row.categories}
     return {key: list(value) for key, value in named.items() if value}
 
 
-def _resource(row: Resource) -> dict[str, Any]:
+def _resource_entry(row: Resource) -> dict[str, Any]:
     entry = {
         "name": row.kind.plural,
         "singularName": row.singular,
         "namespaced": row.kind.namespaced,
         "kind": row.kind.kind,
         "verbs": list(row.verbs),
-        **_names(row),
+        **_short_names_and_categories(row),
     }
     if row.storage_prefix or (row.conversion and not row.custom):
         kind = row.conversion.stored if row.conversion else row.kind
@@ -172,12 +178,12 @@ def _resource(row: Resource) -> dict[str, Any]:
     return entry
 
 
-def _body(row: Resource, sub: Subresource) -> tuple[str, str, str]:
+def _subresource_gvk(row: Resource, sub: Subresource) -> tuple[str, str, str]:
     return sub.body or (row.kind.group, row.kind.version, row.kind.kind)
 
 
-def _subresource(row: Resource, sub: Subresource) -> dict[str, Any]:
-    group, version, kind = _body(row, sub)
+def _subresource_entry(row: Resource, sub: Subresource) -> dict[str, Any]:
+    group, version, kind = _subresource_gvk(row, sub)
     entry: dict[str, Any] = {
         "name": f"{row.kind.plural}/{sub.name}",
         "singularName": "",
@@ -205,17 +211,17 @@ def _aggregated_group(name: str, versions: dict[str, list[Resource]]) -> dict[st
 def _aggregated_resource(row: Resource) -> dict[str, Any]:
     entry = {
         "resource": row.kind.plural,
-        "responseKind": _address((row.kind.group, row.kind.version, row.kind.kind)),
+        "responseKind": _gvk_json((row.kind.group, row.kind.version, row.kind.kind)),
         "scope": "Namespaced" if row.kind.namespaced else "Cluster",
         "singularResource": row.singular,
         "verbs": list(row.verbs),
-        **_names(row),
+        **_short_names_and_categories(row),
     }
     if row.subresources:
         entry["subresources"] = [
             {
                 "subresource": sub.name,
-                "responseKind": _address(_body(row, sub)),
+                "responseKind": _gvk_json(_subresource_gvk(row, sub)),
                 "verbs": list(sub.verbs),
             }
             for sub in row.subresources
@@ -223,6 +229,6 @@ def _aggregated_resource(row: Resource) -> dict[str, Any]:
     return entry
 
 
-def _address(gvk: tuple[str, str, str]) -> dict[str, str]:
+def _gvk_json(gvk: tuple[str, str, str]) -> dict[str, str]:
     group, version, kind = gvk
     return {"group": group, "version": version, "kind": kind}

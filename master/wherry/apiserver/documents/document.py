@@ -4,7 +4,7 @@ import gzip
 import hashlib
 
 
-class Document:
+class CachedDocument:
     """A discovery or OpenAPI response: body, media type, quoted strong ETag and gzipped body."""
 
     def __init__(self, body: bytes, content_type: str = "application/json") -> None:
@@ -15,7 +15,7 @@ class Document:
         self._gzipped: bytes | None = None
 
     @property
-    def gzipped(self) -> bytes:
+    def gzipped_body(self) -> bytes:
         """Return the gzip-compressed body, which is computed at first use."""
         if self._gzipped is None:  # `cached_property` has one lock for all documents and threads
             self._gzipped = gzip.compress(self.body, compresslevel=5, mtime=0)

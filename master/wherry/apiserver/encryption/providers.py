@@ -21,7 +21,7 @@ _NONCE_BYTES: Final = 12
 _BLOCK_BYTES: Final = 16
 
 
-class Provider(Protocol):
+class EncryptionProvider(Protocol):
     """An encryption provider: one algorithm with one secret.
 
     In the methods, `key` is the value's key in the store, and `data` is the stored value without
@@ -39,14 +39,14 @@ class Provider(Protocol):
         ...
 
 
-def prefix_of(stored: bytes) -> bytes:
+def encryption_prefix(stored: bytes) -> bytes:
     """Return a stored value's prefix, such as `k8s:enc:aesgcm:v1:key1:`; b"" if not encrypted."""
     if not stored.startswith(ENCRYPTED):
         return b""
     return b":".join(stored[:256].split(b":")[:5]) + b":"
 
 
-def describe(prefix: bytes) -> str:
+def describe_prefix(prefix: bytes) -> str:
     """Describe a provider prefix for a message: `in clear`, or `with the aesgcm key "key1"`."""
     if not prefix:
         return "in clear"
@@ -54,7 +54,7 @@ def describe(prefix: bytes) -> str:
     return f'with the {parts[2]} key "{parts[-2]}"'
 
 
-class Identity:
+class IdentityProvider:
     """The provider `identity`, which stores values unencrypted."""
 
     prefix = b""

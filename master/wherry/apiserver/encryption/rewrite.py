@@ -18,36 +18,36 @@ from msgspec.structs import replace
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.cache.storage import HEAD
-from wherry.apiserver.encryption.config import REGISTRY, Encryption, resource_at
-from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
+from wherry.apiserver.encryption.config import REGISTRY, EncryptionPolicy, resource_of_store_key
+from wherry.apiserver.encryption.providers import ENCRYPTED, describe_prefix, encryption_prefix
 from wherry.apiserver.encryption.store import COMPRESSED, decode
 from wherry.client.api import Api
 from wherry.store.kv import KeyValue, Range, RangeResult, Store, prefix_end
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 
 _BEFORE_VALUE: Final = re.compile(rb"(?:\xa5value)?(?:\xc4.|\xc5..|\xc6....)", re.DOTALL)
 """What msgpack puts between a key and its value: the field's name in a snapshot, and a length."""
 
 
-def _is_stale(encryption: Encryption, key: bytes, value: bytes) -> bool:
+def _needs_reencryption(encryption: EncryptionPolicy, key: bytes, value: bytes) -> bool:
     is_object = value.startswith((HEAD, ENCRYPTED, COMPRESSED))
-    return is_object and prefix_of(value) != encryption.wanted(key)
+    return is_object and encryption_prefix(value) != encryption.write_prefix(key)
 
 
-async def stale_values(store: Store, encryption: Encryption) -> AsyncIterator[KeyValue]:
+async def stale_values(store: Store, encryption: EncryptionPolicy) -> AsyncIterator[KeyValue]:
     """Yield the stored objects that are not encrypted with the configuration's first provider."""
 
-    async def as_now(request: Range) -> RangeResult:
+    async def read_latest_page(request: Range) -> RangeResult:
         """Read each page at the current revision: a rewrite may outlast a compaction."""
         return await store.range(replace(request, revision=0))
 
-    async for page in pages(as_now, REGISTRY, prefix_end(REGISTRY)):
+    async for page in iter_pages(read_latest_page, REGISTRY, prefix_end(REGISTRY)):
         for kv in page.kvs:
-            if _is_stale(encryption, kv.key, kv.value):
+            if _needs_reencryption(encryption, kv.key, kv.value):
                 yield kv
 
 
-async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
+async def reencrypt_stale_objects(store: Store, api: Api, encryption: EncryptionPolicy) -> int:
     """Re-encrypt each stale object by an empty patch through `api`; return their number.
 
     An object is stale if it is not stored with the configuration's first provider.
@@ -57,7 +57,7 @@ async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
     """
     count = 0
     async for kv in stale_values(store, encryption):
-        key, resource = kv.key.decode(errors="replace"), resource_at(kv.key)
+        key, resource = kv.key.decode(errors="replace"), resource_of_store_key(kv.key)
         if resource is None:
             continue
         obj = orjson.loads(decode(encryption, kv).value)
@@ -70,13 +70,15 @@ async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
         except StatusError as error:  # no matter if the object was deleted meanwhile
             why = f"the API server refuses an empty patch in version {version}: {error}"
         for now in (await store.range(Range(kv.key))).kvs:
-            if _is_stale(encryption, now.key, now.value):
-                raise ConfigError(f"{key} is still stored {describe(prefix_of(now.value))}: {why}")
+            if _needs_reencryption(encryption, now.key, now.value):
+                raise ConfigError(
+                    f"{key} is still stored {describe_prefix(encryption_prefix(now.value))}: {why}"
+                )
         count += 1
     return count
 
 
-def stale_in_file(data: bytes | mmap, encryption: Encryption) -> Counter[bytes]:
+def count_stale_in_file(data: bytes | mmap, encryption: EncryptionPolicy) -> Counter[bytes]:
     """Count the values in a store's log segment or snapshot that need re-encryption.
 
     The counts are by provider prefix. The bytes are searched and not replayed, which also finds
@@ -88,6 +90,6 @@ def stale_in_file(data: bytes | mmap, encryption: Encryption) -> Counter[bytes]:
         length = data[at - 1] + (0 if data[at - 2] == 0xC4 else data[at - 2] << 8)  # bin 8, bin 16
         if between := _BEFORE_VALUE.match(data, at + length):
             value = data[between.end() : between.end() + 256]
-            if _is_stale(encryption, data[at : at + length], value):
-                found[prefix_of(value)] += 1
+            if _needs_reencryption(encryption, data[at : at + length], value):
+                found[encryption_prefix(value)] += 1
     return found

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.apiserver.cache.storage import HEAD
-from wherry.apiserver.encryption.config import Encryption
-from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
-from wherry.apiserver.plan import Stale
+from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.apiserver.encryption.providers import ENCRYPTED, describe_prefix, encryption_prefix
+from wherry.apiserver.plan import StaleEncryptedValue
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import (
     Compare,
     DeleteResult,
     Event,
     KeyValue,
-    Nested,
     NestedResult,
+    NestedTxn,
     Op,
     OpResult,
     Put,
@@ -44,28 +44,30 @@ from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
 log = logging.getLogger(__name__)
 
 COMPRESSED: Final = b"wherry:zlib:"
-_CONFIG_MAPS: Final = BUILT_IN[CONFIG_MAP].prefix()
+_CONFIG_MAPS: Final = BUILT_IN[CONFIG_MAP].key_prefix()
 _TO_COMPRESS: Final = range(MAX_COMMAND_BYTES - (16 << 10), 7 << 20)
 """ConfigMaps of these sizes in bytes are compressed: from the largest that fits a transaction,
 to the most JSON that 1 MiB of data can become."""
 
 
-def decode(encryption: Encryption, kv: KeyValue) -> KeyValue:
+def decode(encryption: EncryptionPolicy, kv: KeyValue) -> KeyValue:
     """Decrypt and decompress a stored value to JSON.
 
-    The result is a `Stale` if a write would now use another provider.
+    The result is a `StaleEncryptedValue` if a write would now use another provider.
 
     Raises:
         ConfigError: no configured provider can read the value.
     """
-    providers, value = encryption.providers(kv.key), kv.value
+    providers, value = encryption.providers_for_key(kv.key), kv.value
     if not value or not (providers or value.startswith((ENCRYPTED, COMPRESSED))):
         return kv
-    prefix = prefix_of(value)
+    prefix = encryption_prefix(value)
     provider = next((each for each in providers if each.prefix == prefix), None)
     if provider is None and (prefix or providers):
         lacking = "that key" if prefix else "the provider 'identity: {}'"
-        raise _unreadable(kv, f"--encryption-provider-config does not list {lacking} for it")
+        raise _unreadable_value_error(
+            kv, f"--encryption-provider-config does not list {lacking} for it"
+        )
     try:
         if provider is not None:
             value = provider.decrypt(kv.key, value[len(prefix) :])
@@ -74,14 +76,18 @@ def decode(encryption: Encryption, kv: KeyValue) -> KeyValue:
     except (ValueError, zlib.error):
         value = b""
     if not value or (prefix and not value.startswith(HEAD)):
-        raise _unreadable(kv, "it is damaged, or the key of that name had another secret")
-    kind = KeyValue if prefix == encryption.wanted(kv.key) else Stale
+        raise _unreadable_value_error(
+            kv, "it is damaged, or the key of that name had another secret"
+        )
+    kind = KeyValue if prefix == encryption.write_prefix(kv.key) else StaleEncryptedValue
     return kind(kv.key, value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
 
 
-def _unreadable(kv: KeyValue, why: str) -> ConfigError:
+def _unreadable_value_error(kv: KeyValue, why: str) -> ConfigError:
     key = kv.key.decode(errors="replace")
-    return ConfigError(f"cannot read {key}, which is stored {describe(prefix_of(kv.value))}: {why}")
+    return ConfigError(
+        f"cannot read {key}, which is stored {describe_prefix(encryption_prefix(kv.value))}: {why}"
+    )
 
 
 class TransformingStore:
@@ -91,7 +97,7 @@ class TransformingStore:
     """
 
     def __init__(
-        self, store: Store, encryption: Encryption, *, skip_unreadable: bool = False
+        self, store: Store, encryption: EncryptionPolicy, *, skip_unreadable: bool = False
     ) -> None:
         self._skip_unreadable = skip_unreadable
         self._store = store
@@ -105,13 +111,17 @@ class TransformingStore:
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
         found = await self._store.range(request, serializable=serializable)
-        return replace(found, kvs=self._decoded(found.kvs)) if found.kvs else found
+        return replace(found, kvs=self._decode_all(found.kvs)) if found.kvs else found
 
     async def txn(
         self, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op] = ()
     ) -> TxnResult:
-        done = await self._store.txn(compares, await self._ops(success), await self._ops(failure))
-        return TxnResult(done.revision, done.succeeded, list(map(self._result, done.results)))
+        done = await self._store.txn(
+            compares, await self._encode_ops(success), await self._encode_ops(failure)
+        )
+        return TxnResult(
+            done.revision, done.succeeded, list(map(self._decode_result, done.results))
+        )
 
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
@@ -123,31 +133,35 @@ class TransformingStore:
             ]
             yield WatchBatch(batch.revision, events)
 
-    async def _ops(self, ops: Sequence[Op]) -> list[Op]:
-        return [await self._op(op) if isinstance(op, (Put, Nested)) else op for op in ops]
+    async def _encode_ops(self, ops: Sequence[Op]) -> list[Op]:
+        return [await self._encode_op(op) if isinstance(op, (Put, NestedTxn)) else op for op in ops]
 
-    async def _op(self, op: Put | Nested) -> Op:
-        if isinstance(op, Nested):
-            return Nested(op.compares, await self._ops(op.success), await self._ops(op.failure))
+    async def _encode_op(self, op: Put | NestedTxn) -> Op:
+        if isinstance(op, NestedTxn):
+            return NestedTxn(
+                op.compares, await self._encode_ops(op.success), await self._encode_ops(op.failure)
+            )
         value = op.value
         if len(value) in _TO_COMPRESS and op.key.startswith(_CONFIG_MAPS):
             value = COMPRESSED + await asyncio.to_thread(zlib.compress, value)
-        if value and (providers := self._encryption.providers(op.key)):
+        if value and (providers := self._encryption.providers_for_key(op.key)):
             value = providers[0].prefix + providers[0].encrypt(op.key, value)
         return op if value is op.value else replace(op, value=value)
 
-    def _result(self, result: OpResult) -> OpResult:
+    def _decode_result(self, result: OpResult) -> OpResult:
         match result:
             case PutResult():
                 return PutResult(result.prev and self._decode(result.prev))
             case RangeResult():
-                return replace(result, kvs=self._decoded(result.kvs))
+                return replace(result, kvs=self._decode_all(result.kvs))
             case DeleteResult():
-                return DeleteResult(self._decoded(result.deleted))
+                return DeleteResult(self._decode_all(result.deleted))
             case NestedResult():
-                return NestedResult(result.succeeded, list(map(self._result, result.results)))
+                return NestedResult(
+                    result.succeeded, list(map(self._decode_result, result.results))
+                )
 
-    def _decoded(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
+    def _decode_all(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
         return [self._decode(kv) for kv in kvs]
 
     def _decode(self, kv: KeyValue) -> KeyValue:

@@ -17,10 +17,10 @@ from wherry.api.clock import Clock
 from wherry.api.errors import AlreadyExistsError, StatusError, TooManyRequestsError, WherryError
 from wherry.api.times import format_time
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.flowcontrol.schemas import Flow, Schemas, level_of
-from wherry.apiserver.flowcontrol.seats import Seats
+from wherry.apiserver.flowcontrol.schemas import Flow, FlowClassifier, priority_level_name
+from wherry.apiserver.flowcontrol.seats import SeatAllocator
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User
+from wherry.apiserver.verbs import ApiRequest, ListOptions, RequestAttributes, User
 from wherry.client.api import PatchType
 from wherry.kinds import flow_defaults as defaults
 from wherry.kinds.catalogue import BUILT_IN
@@ -56,20 +56,20 @@ class FlowControl(Collector):
         self._schema_cache, self._level_cache = registry.caches[_SCHEMA], registry.caches[_LEVEL]
         self._wait_s = wait_s
         self._clock = clock
-        self._seats = Seats[asyncio.Event](seats)
+        self._seats = SeatAllocator[asyncio.Event](seats)
         self._rejected = Counter[tuple[str, str, str]]()
-        self._configure()
+        self._reload_configuration()
 
-    async def enter(self, user: User, asked: Attributes) -> Flow:
-        """Wait for a seat at the request's priority level; return its flow, for `leave`.
+    async def acquire_seat(self, user: User, asked: RequestAttributes) -> Flow:
+        """Wait for a seat at the request's priority level; return its flow, for `release_seat`.
 
         Raises:
             TooManyRequestsError: the queue is full, or no seat became free in time.
         """
-        if self._configured != self._changed():
-            self._configure()
+        if self._configured != self._config_revisions():
+            self._reload_configuration()
         flow = self._schemas.classify(user, asked)
-        if self._seats.take(flow):
+        if self._seats.try_acquire(flow):
             return flow
         seated = asyncio.Event()
         if reason := self._seats.enqueue(flow, seated):
@@ -79,7 +79,7 @@ class FlowControl(Collector):
                 await seated.wait()
         except (TimeoutError, asyncio.CancelledError) as error:
             if seated.is_set():  # in the same turn of the event loop
-                self.leave(flow)
+                self.release_seat(flow)
             else:
                 self._seats.withdraw(flow, seated)
             if isinstance(error, TimeoutError):
@@ -87,13 +87,13 @@ class FlowControl(Collector):
             raise
         return flow
 
-    def leave(self, flow: Flow) -> None:
+    def release_seat(self, flow: Flow) -> None:
         """Release a finished request's seat, and wake the queued requests that can now run."""
         self._seats.release(flow)
         if self._seats.waiting:
-            self._dispatch()
+            self._wake_seated_requests()
 
-    def headers(self, flow: Flow) -> list[tuple[str, str]]:
+    def response_headers(self, flow: Flow) -> list[tuple[str, str]]:
         """Return the `X-Kubernetes-PF-*` headers with the FlowSchema's and level's UIDs.
 
         UIDs are sent because the names may be secret. The result is [] unless both objects are
@@ -107,7 +107,7 @@ class FlowControl(Collector):
             ("X-Kubernetes-PF-PriorityLevel-UID", level),
         ]
 
-    def _dispatch(self) -> None:
+    def _wake_seated_requests(self) -> None:
         for seated in self._seats.dispatch():
             seated.set()
 
@@ -118,21 +118,24 @@ class FlowControl(Collector):
             retry_after_s=1,
         )
 
-    def _changed(self) -> tuple[int, int]:
+    def _config_revisions(self) -> tuple[int, int]:
         return self._schema_cache.changed, self._level_cache.changed
 
-    def _configure(self) -> None:
-        self._configured = self._changed()
-        levels = defaults.LEVELS | _specs(self._level_cache)
-        schemas = defaults.SCHEMAS | _specs(self._schema_cache)
-        self._schemas = Schemas(schemas, levels)
-        self._schema_uids, self._level_uids = _uids(self._schema_cache), _uids(self._level_cache)
+    def _reload_configuration(self) -> None:
+        self._configured = self._config_revisions()
+        levels = defaults.LEVELS | _specs_by_name(self._level_cache)
+        schemas = defaults.SCHEMAS | _specs_by_name(self._schema_cache)
+        self._schemas = FlowClassifier(schemas, levels)
+        self._schema_uids, self._level_uids = (
+            _uids_by_name(self._schema_cache),
+            _uids_by_name(self._level_cache),
+        )
         for gone in [
             key for key in self._rejected if key[0] not in schemas or key[1] not in levels
         ]:
             del self._rejected[gone]
         self._seats.configure(levels)
-        self._dispatch()
+        self._wake_seated_requests()
 
     async def run(self) -> None:
         """Create missing default FlowSchemas and priority levels, until cancelled.
@@ -142,18 +145,20 @@ class FlowControl(Collector):
         await self._registry.synced.wait()
         synced = None
         while True:
-            if (changed := self._changed()) != synced:
+            if (changed := self._config_revisions()) != synced:
                 try:
-                    await self._sync()
+                    await self._sync_default_objects()
                     synced = changed
                 except WherryError as error:
                     log.info("flow schemas are not synced yet: %s", error)
             await asyncio.sleep(_SYNC_S)
 
-    async def _sync(self) -> None:
-        levels = {obj["metadata"]["name"] for obj in await self._ensure(_LEVEL, defaults.LEVELS)}
-        for schema in await self._ensure(_SCHEMA, defaults.SCHEMAS):
-            wanted = _dangling(level_of(schema["spec"]), levels)
+    async def _sync_default_objects(self) -> None:
+        levels = {
+            obj["metadata"]["name"] for obj in await self._create_missing(_LEVEL, defaults.LEVELS)
+        }
+        for schema in await self._create_missing(_SCHEMA, defaults.SCHEMAS):
+            wanted = _dangling_condition(priority_level_name(schema["spec"]), levels)
             conditions = schema.get("status", {}).get("conditions", [])
             if not any(wanted.items() <= each.items() for each in conditions):
                 wanted["lastTransitionTime"] = format_time(self._clock.now())
@@ -171,10 +176,12 @@ class FlowControl(Collector):
         }
         await self._registry.patch(request, config, PatchType.APPLY)
 
-    async def _ensure(self, resource: Resource, specs: Mapping[str, Object]) -> list[Object]:
+    async def _create_missing(
+        self, resource: Resource, specs: Mapping[str, Object]
+    ) -> list[Object]:
         """Create the objects in `specs` that are missing; return all objects of `resource`."""
         for name, spec in specs.items():
-            if self._registry.caches[resource].get(resource.key("", name)) is None:
+            if self._registry.caches[resource].get(resource.storage_key("", name)) is None:
                 obj = {"metadata": {"name": name}, "spec": deepcopy(spec)}
                 with suppress(AlreadyExistsError):
                     await self._registry.create(ApiRequest("create", resource, user=_SELF), obj)
@@ -200,16 +207,16 @@ class FlowControl(Collector):
         yield rejected
 
 
-def _specs(cache: WatchCache) -> dict[str, Object]:
+def _specs_by_name(cache: WatchCache) -> dict[str, Object]:
     return {e.index.metadata.name: orjson.loads(e.object)["spec"] for e in cache.entries.all()}
 
 
-def _uids(cache: WatchCache) -> dict[str, str]:
+def _uids_by_name(cache: WatchCache) -> dict[str, str]:
     stored = (orjson.loads(entry.object)["metadata"] for entry in cache.entries.all())
     return {meta["name"]: meta["uid"] for meta in stored}
 
 
-def _dangling(level: str, levels: set[str]) -> Object:
+def _dangling_condition(level: str, levels: set[str]) -> Object:
     found = level in levels
     end = "and it exists" if found else "but there is no such object"
     return {

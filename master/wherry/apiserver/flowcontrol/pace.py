@@ -14,7 +14,7 @@ from collections import deque
 from typing import Final
 
 from wherry.api.kinds import LEASE
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.verbs import RequestAttributes
 
 PER_TURN: Final = 16
 """How many requests begin in one turn of the event loop; enough for the store to commit in
@@ -22,14 +22,14 @@ groups."""
 _SHORT_TURNS: Final = 8
 
 
-def goes_first(asked: Attributes) -> bool:
+def skips_pacing(asked: RequestAttributes) -> bool:
     """Tell whether a request skips pacing: it is for a single Lease, or a Node's status."""
     if asked.resource == LEASE.plural:
         return asked.group == LEASE.group and bool(asked.name or asked.verb == "create")
     return asked.resource == "nodes" and asked.subresource == "status"
 
 
-class Pace:
+class RequestPacer:
     """Lets `PER_TURN` requests begin in each turn of the event loop."""
 
     def __init__(self) -> None:
@@ -37,30 +37,30 @@ class Pace:
         self._short_turns = 0
         self._waiting: deque[asyncio.Future[None]] = deque()
 
-    def call_accepted(self) -> None:
+    def note_grpc_call(self) -> None:
         """Note a new gRPC call, and keep the next loop turns short because more may be waiting."""
         self._short_turns = _SHORT_TURNS
 
     @property
-    def _most(self) -> int:
+    def _max_per_turn(self) -> int:
         return 1 if self._short_turns else PER_TURN
 
-    async def begin(self) -> None:
+    async def wait_to_start(self) -> None:
         """Wait for an event loop turn in which the request may start, in order of arrival."""
-        if self._begun >= self._most:
+        if self._begun >= self._max_per_turn:
             self._waiting.append(turn := asyncio.get_running_loop().create_future())
             await turn
             return
         if not self._begun:
-            asyncio.get_running_loop().call_soon(self._next_turn)
+            asyncio.get_running_loop().call_soon(self._on_next_loop_turn)
         self._begun += 1
 
-    def _next_turn(self) -> None:
+    def _on_next_loop_turn(self) -> None:
         self._begun = 0
         self._short_turns = max(0, self._short_turns - 1)
-        while self._waiting and self._begun < self._most:
+        while self._waiting and self._begun < self._max_per_turn:
             if not (turn := self._waiting.popleft()).cancelled():
                 turn.set_result(None)
                 self._begun += 1
         if self._begun:
-            asyncio.get_running_loop().call_soon(self._next_turn)
+            asyncio.get_running_loop().call_soon(self._on_next_loop_turn)

@@ -9,8 +9,8 @@ from functools import lru_cache
 import msgspec
 
 from wherry.api import Object
-from wherry.apiserver.access.authorization.memo import Memo
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.authorization.memo import DecisionCache
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.flow_defaults import CATCH_ALL
 
 _USERS = 8192
@@ -28,12 +28,12 @@ class Flow(msgspec.Struct, frozen=True):
     distinguisher: str
 
 
-def level_of(spec: Object) -> str:
+def priority_level_name(spec: Object) -> str:
     """Return the priority level that a FlowSchema names."""
     return str(spec["priorityLevelConfiguration"]["name"])
 
 
-class Schemas:
+class FlowClassifier:
     """Classifies requests into flows by the FlowSchemas whose `specs` are given by name.
 
     A FlowSchema whose priority level is not in `levels` matches nothing.
@@ -42,16 +42,21 @@ class Schemas:
     def __init__(self, specs: Mapping[str, Object], levels: Container[str]) -> None:
         ordered = sorted(specs.items(), key=lambda one: (one[1]["matchingPrecedence"], one[0]))
         self._rules = [
-            (rule, level_of(spec), name, spec.get("distinguisherMethod", {}).get("type", ""))
+            (
+                rule,
+                priority_level_name(spec),
+                name,
+                spec.get("distinguisherMethod", {}).get("type", ""),
+            )
             for name, spec in ordered
-            if level_of(spec) in levels
+            if priority_level_name(spec) in levels
             for rule in spec.get("rules", ())
         ]
-        self._rules_of = lru_cache(_USERS)(self._select)
-        self.classify = Memo(self._classify).get
+        self._rules_of = lru_cache(_USERS)(self._rules_for_subject)
+        self.classify = DecisionCache(self._classify).get
         """Returns a request's flow, cached by user, verb and resource."""
 
-    def _classify(self, user: User, asked: Attributes) -> Flow:
+    def _classify(self, user: User, asked: RequestAttributes) -> Flow:
         matches = _matches_path if asked.path else _matches_resource
         for rule, level, schema, method in self._rules_of(user.name, user.groups):
             if matches(rule, asked):
@@ -59,15 +64,17 @@ class Schemas:
                 return Flow(level, schema, by)
         return Flow(CATCH_ALL, CATCH_ALL, user.name)
 
-    def _select(self, name: str, groups: tuple[str, ...]) -> list[tuple[Object, str, str, str]]:
+    def _rules_for_subject(
+        self, name: str, groups: tuple[str, ...]
+    ) -> list[tuple[Object, str, str, str]]:
         return [
             row
             for row in self._rules
-            if any(_is_subject(subject, name, groups) for subject in row[0]["subjects"])
+            if any(_matches_subject(subject, name, groups) for subject in row[0]["subjects"])
         ]
 
 
-def _is_subject(subject: Object, name: str, groups: tuple[str, ...]) -> bool:
+def _matches_subject(subject: Object, name: str, groups: tuple[str, ...]) -> bool:
     if subject["kind"] == "User":
         return subject["user"]["name"] in ("*", name)
     if subject["kind"] == "Group":
@@ -77,20 +84,20 @@ def _is_subject(subject: Object, name: str, groups: tuple[str, ...]) -> bool:
     return name.startswith(prefix) and account["name"] in ("*", name.removeprefix(prefix))
 
 
-def _has(listed: list[str], value: str) -> bool:
+def _is_listed_or_wildcard(listed: list[str], value: str) -> bool:
     return "*" in listed or value in listed
 
 
-def _matches_resource(rules: Object, asked: Attributes) -> bool:
+def _matches_resource(rules: Object, asked: RequestAttributes) -> bool:
     resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
     namespace = asked.namespace
     for rule in rules.get("resourceRules", ()):
         if (
-            _has(rule["resources"], resource)
-            and _has(rule["verbs"], asked.verb)
-            and _has(rule["apiGroups"], asked.group)
+            _is_listed_or_wildcard(rule["resources"], resource)
+            and _is_listed_or_wildcard(rule["verbs"], asked.verb)
+            and _is_listed_or_wildcard(rule["apiGroups"], asked.group)
             and (
-                _has(rule.get("namespaces", []), namespace)
+                _is_listed_or_wildcard(rule.get("namespaces", []), namespace)
                 if namespace
                 else rule.get("clusterScope")
             )
@@ -99,7 +106,7 @@ def _matches_resource(rules: Object, asked: Attributes) -> bool:
     return False
 
 
-def _matches_path(rules: Object, asked: Attributes) -> bool:
+def _matches_path(rules: Object, asked: RequestAttributes) -> bool:
     """Tell whether a FlowSchema rule's `nonResourceRules` match the request's verb and path.
 
     A URL also matches the paths below it, with or without `/*`.
@@ -107,6 +114,6 @@ def _matches_path(rules: Object, asked: Attributes) -> bool:
     return any(
         url == asked.path or asked.path.startswith(url.removesuffix("*").removesuffix("/") + "/")
         for rule in rules.get("nonResourceRules", ())
-        if _has(rule["verbs"], asked.verb)
+        if _is_listed_or_wildcard(rule["verbs"], asked.verb)
         for url in rule["nonResourceURLs"]
     )

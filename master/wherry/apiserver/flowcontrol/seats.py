@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class Level(Generic[T]):
+class PriorityLevel(Generic[T]):
     """The limits and the requests of one priority level."""
 
     exempt: bool = False
@@ -38,12 +38,12 @@ class Level(Generic[T]):
     """The waiting requests of each flow. The first queue is served next, and none is empty."""
 
 
-class Seats(Generic[T]):
+class SeatAllocator(Generic[T]):
     """The seats and queues of all priority levels; `T` is the type of a waiting request."""
 
     def __init__(self, total: int) -> None:
         self._total = total
-        self.levels: dict[str, Level[T]] = {}
+        self.levels: dict[str, PriorityLevel[T]] = {}
         self.waiting = 0
 
     def configure(self, specs: Mapping[str, Object]) -> None:
@@ -58,7 +58,7 @@ class Seats(Generic[T]):
         shares = {name: part.get("nominalConcurrencyShares", 0) for name, part in parts.items()}
         all_shares = sum(shares.values()) or 1
         for name, part in parts.items():
-            level = self.levels.setdefault(name, Level())
+            level = self.levels.setdefault(name, PriorityLevel())
             nominal = math.ceil(self._total * shares[name] / all_shares)
             level.exempt = specs[name]["type"] == "Exempt"
             level.nominal = max(1, nominal)
@@ -70,13 +70,13 @@ class Seats(Generic[T]):
             level.most_of_flow = length * queuing.get("handSize", 0)
             level.most_waiting = length * queuing.get("queues", 0)
 
-    def take(self, flow: Flow) -> bool:
+    def try_acquire(self, flow: Flow) -> bool:
         """Try to give a new request a seat, and tell whether it got one.
 
         It gets none if its priority level is full or has queued requests.
         """
         level = self.levels[flow.level]
-        if level.waiting or not self._has_room(level):
+        if level.waiting or not self._has_free_seat(level):
             return False
         level.executing += 1
         return True
@@ -110,7 +110,7 @@ class Seats(Generic[T]):
     def dispatch(self) -> Iterator[T]:
         """Give free seats to queued requests, one flow after another, and yield each request."""
         for level in self.levels.values():
-            while level.waiting and self._has_room(level):
+            while level.waiting and self._has_free_seat(level):
                 flow = next(iter(level.queues))
                 queue = level.queues[flow] = level.queues.pop(flow)  # goes to the end
                 request = queue[0]
@@ -118,7 +118,7 @@ class Seats(Generic[T]):
                 level.executing += 1
                 yield request
 
-    def _has_room(self, level: Level[T]) -> bool:
+    def _has_free_seat(self, level: PriorityLevel[T]) -> bool:
         if level.exempt or level.executing < level.nominal:
             return True
         if level.executing >= level.nominal + level.borrowable:

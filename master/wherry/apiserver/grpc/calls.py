@@ -20,23 +20,23 @@ from wherry.api.errors import (
     TooManyRequestsError,
     UnauthorizedError,
 )
-from wherry.apiserver.access.gate import Gate, bearer, selected
+from wherry.apiserver.access.gate import AuthGate, parse_bearer_token, with_field_selector
 from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_request
 from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator
-from wherry.apiserver.audit.event import Record
-from wherry.apiserver.filters import Filters
+from wherry.apiserver.audit.event import AuditRecord
+from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.grpc import structs
-from wherry.apiserver.grpc.message import check_asked, manager
-from wherry.apiserver.metrics import NO_RESOURCE, Metrics, address_of
+from wherry.apiserver.grpc.message import check_list_options_size, default_field_manager
+from wherry.apiserver.metrics import NO_RESOURCE, RequestMetrics, resource_labels
 from wherry.apiserver.verbs import (
     ApiRequest,
-    Attributes,
+    RequestAttributes,
     User,
-    check_segment,
-    check_served,
-    not_allowed,
+    check_path_segment,
+    check_verb_is_served,
+    method_not_allowed_error,
 )
-from wherry.http.bounds import Flight
+from wherry.http.bounds import InFlightLimiter
 from wherry.http.connection import OUT_OF_TIME
 from wherry.http.message import Limits
 from wherry.kinds.catalogue import Catalogue
@@ -60,15 +60,15 @@ T = TypeVar("T")
 Call = grpc.aio.ServicerContext[Any, Any]
 
 
-class Bounds(NamedTuple):
+class RequestLimits(NamedTuple):
     """REST's limits, which hold for the calls on its port too."""
 
     limits: Limits
-    flight: Flight
+    flight: InFlightLimiter
     watch_s: Callable[[], float | None]
 
 
-class Caller(NamedTuple):
+class CallCredentials(NamedTuple):
     """The credentials of a call: a certificate or a token, and the metadata."""
 
     certificate: bytes | None
@@ -76,35 +76,35 @@ class Caller(NamedTuple):
     metadata: Sequence[tuple[str, str]]
     address: str
     """The client's IP address."""
-    bounds: Bounds | None = None
+    bounds: RequestLimits | None = None
     """None on port 6444."""
 
 
 def metadata_and_token(call: Call) -> tuple[list[tuple[str, str]], str]:
     """Return a call's metadata without binary values, and its bearer token or ""."""
     metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
-    return metadata, bearer(dict(metadata).get("authorization", ""))
+    return metadata, parse_bearer_token(dict(metadata).get("authorization", ""))
 
 
-def caller_of(call: Call) -> Caller:
+def call_credentials(call: Call) -> CallCredentials:
     """Return a gRPC call's credentials.
 
     On the HTTPS port, `public/guard.py` has found them. On port 6444 a token takes precedence,
     because every connection has a certificate.
     """
-    known: Caller | None = getattr(call, "caller", None)
+    known: CallCredentials | None = getattr(call, "caller", None)
     if known is not None:
         return known
     metadata, token = metadata_and_token(call)
     address = unquote(call.peer()).partition(":")[2].rpartition(":")[0].strip("[]")
     if token:
-        return Caller(None, token, metadata, address)
+        return CallCredentials(None, token, metadata, address)
     properties = call.auth_context()
     own, others = (properties.get(name) or () for name in ("x509_pem_cert", "x509_pem_cert_chain"))
-    return Caller(b"".join((*own, *others)), "", metadata, address)
+    return CallCredentials(b"".join((*own, *others)), "", metadata, address)
 
 
-class Calls:
+class CallHandler:
     """Authenticates, filters, performs and counts gRPC requests.
 
     Each write of a batch is a request of its own. With `usage`, metrics.k8s.io is served.
@@ -112,12 +112,12 @@ class Calls:
 
     def __init__(
         self,
-        gate: Gate,
-        filters: Filters,
+        gate: AuthGate,
+        filters: RequestFilters,
         catalogue: Catalogue,
         *,
         clock: Clock,
-        metrics: Metrics,
+        metrics: RequestMetrics,
         usage: bool,
         aggregator: Aggregator | None = None,
     ) -> None:
@@ -129,9 +129,9 @@ class Calls:
         self._usage = usage
         self._aggregator = aggregator
 
-    async def answer(
+    async def handle_request(
         self,
-        caller: Caller,
+        caller: CallCredentials,
         verb: str,
         message: Any,
         perform: Callable[[ApiRequest], Awaitable[T]],
@@ -146,28 +146,34 @@ class Calls:
             StatusError: the request is refused or fails; a bug ends as InternalError.
         """
         began = self._clock.monotonic()
-        request = self._parse(verb, message)
-        record = Record(_unknown(verb, message) if request is None else _attributes(request))
+        request = self._parse_request(verb, message)
+        record = AuditRecord(
+            _unserved_resource_attributes(verb, message)
+            if request is None
+            else _authorization_attributes(request)
+        )
         if self._filters.audited:
-            _describe(record, caller)
-            record.uri = _uri(record.asked, message)
+            _fill_audit_record(record, caller)
+            record.uri = _equivalent_rest_uri(record.asked, message)
             record.body = getattr(message, "patch" if verb == "patch" else "object", b"")
         seat = None
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
-            seat = await self._filters.enter(record, user, caller.metadata, request)
+            seat = await self._filters.begin_request(record, user, caller.metadata, request)
             if verb in _SELECTING:
-                check_asked(message.labels, message.fields, getattr(message, "continue_token", ""))
-                record.asked = selected(record.asked, message.fields)
+                check_list_options_size(
+                    message.labels, message.fields, getattr(message, "continue_token", "")
+                )
+                record.asked = with_field_selector(record.asked, message.fields)
             self._filters.authorize(record, record.asked)
             # As over REST, 403 comes before 404 and 405.
-            request = _checked(request, message, streams=streams)
+            request = _validate_request(request, message, streams=streams)
             if streams:
                 record.code = 200
                 self._filters.log(record, "ResponseStarted")
-            request.field_manager = manager(user, message)
+            request.field_manager = default_field_manager(user, message)
             with_structs = structs.wants_struct(message)
-            async with _UNBOUNDED if streams else _within(caller.bounds, verb):
+            async with _UNBOUNDED if streams else _apply_limits(caller.bounds, verb):
                 if with_structs:
                     record.body = await structs.convert_request(message)
                 reply = await perform(request)
@@ -189,28 +195,32 @@ class Calls:
             record.code = 200
             return reply
         finally:
-            self._filters.leave(seat)
+            self._filters.release_seat(seat)
             self._filters.log(record, "ResponseComplete")
             # Labels are bounded, what clients send is not.
             unknown = request is None or request.resource.answered_by in (ADAPTER, AGGREGATED)
-            address = NO_RESOURCE if unknown else address_of(record.asked)
-            self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
+            address = NO_RESOURCE if unknown else resource_labels(record.asked)
+            self._metrics.count_request(
+                "grpc", verb, address, record.code, self._clock.monotonic() - began
+            )
 
-    async def discover(self, caller: Caller, perform: Callable[[User], Awaitable[T]]) -> T:
+    async def handle_discovery(
+        self, caller: CallCredentials, perform: Callable[[User], Awaitable[T]]
+    ) -> T:
         """Return the result of `perform` for a caller who may `GET /apis`.
 
         Raises:
             StatusError: the request is refused or fails.
         """
-        record = Record(Attributes("get", path="/apis"), uri="/apis")
-        _describe(record, caller)
+        record = AuditRecord(RequestAttributes("get", path="/apis"), uri="/apis")
+        _fill_audit_record(record, caller)
         began, seat = self._clock.monotonic(), None
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
-            seat = await self._filters.enter(record, user, caller.metadata, None)
+            seat = await self._filters.begin_request(record, user, caller.metadata, None)
             self._filters.authorize(record, record.asked)
-            async with _within(caller.bounds, "get"):
-                reply = await perform(record.acts_as)
+            async with _apply_limits(caller.bounds, "get"):
+                reply = await perform(record.effective_user)
         except StatusError as error:
             record.code, record.status = error.code, error.to_status()
             raise
@@ -219,12 +229,12 @@ class Calls:
             return reply
         finally:
             record.code = record.code or TimeoutStatusError.code
-            self._filters.leave(seat)
+            self._filters.release_seat(seat)
             self._filters.log(record, "ResponseComplete")
             seconds = self._clock.monotonic() - began
-            self._metrics.count("grpc", "get", NO_RESOURCE, record.code, seconds)
+            self._metrics.count_request("grpc", "get", NO_RESOURCE, record.code, seconds)
 
-    async def authenticate(self, caller: Caller, path: str) -> None:
+    async def authenticate(self, caller: CallCredentials, path: str) -> None:
         """Authenticate a call of the method at `path` before its requests are read.
 
         Raises:
@@ -233,27 +243,29 @@ class Calls:
         try:
             await self._gate.authenticate(caller.certificate, caller.token)
         except StatusError as error:
-            asked = Attributes("post", path=path)
-            record = Record(asked, uri=path, code=error.code, status=error.to_status())
-            _describe(record, caller)
+            asked = RequestAttributes("post", path=path)
+            record = AuditRecord(asked, uri=path, code=error.code, status=error.to_status())
+            _fill_audit_record(record, caller)
             self._filters.log(record, "ResponseComplete")
-            self._metrics.count("grpc", "post", NO_RESOURCE, error.code, 0.0)
+            self._metrics.count_request("grpc", "post", NO_RESOURCE, error.code, 0.0)
             if not (caller.certificate or caller.token):
                 raise UnauthorizedError(_NO_CREDENTIALS) from error
             raise
 
-    def _parse(self, verb: str, message: Any) -> ApiRequest | None:
+    def _parse_request(self, verb: str, message: Any) -> ApiRequest | None:
         """Build the `ApiRequest` for a gRPC message; None if its resource is not served."""
         asked = message.resource
         address = asked.group, asked.version, asked.plural
-        resource = self._catalogue.at(*address) or self._catalogue.at(*address, by="reviews")
+        resource = self._catalogue.find_by_plural(*address) or self._catalogue.find_by_plural(
+            *address, by="reviews"
+        )
         if resource is None and self._usage:
-            resource = self._catalogue.at(*address, by="metrics")
+            resource = self._catalogue.find_by_plural(*address, by="metrics")
             metric = adapter_request(asked.group, asked.plural, message.namespace)
             if resource is None and verb == "list" and metric is not None:
                 return metric
         if resource is None and self._aggregator is not None:
-            resource = self._aggregator.resource(*address)
+            resource = self._aggregator.find_resource(*address)
         subresource = getattr(message, "subresource", "")
         if resource is None or (subresource and resource.subresource(subresource) is None):
             return None
@@ -261,15 +273,15 @@ class Calls:
         return ApiRequest(verb, resource, namespace, getattr(message, "name", ""), subresource)
 
 
-def _within(bounds: Bounds | None, verb: str) -> AbstractAsyncContextManager[None]:
-    return _UNBOUNDED if bounds is None else _in_flight(bounds, verb)
+def _apply_limits(bounds: RequestLimits | None, verb: str) -> AbstractAsyncContextManager[None]:
+    return _UNBOUNDED if bounds is None else _track_in_flight(bounds, verb)
 
 
 @asynccontextmanager
-async def _in_flight(bounds: Bounds, verb: str) -> AsyncIterator[None]:
+async def _track_in_flight(bounds: RequestLimits, verb: str) -> AsyncIterator[None]:
     """Count a request among REST's requests in flight, and end it at `--request-timeout`."""
     lane = bounds.flight.reads if verb in _READS else bounds.flight.writes
-    if lane.full:
+    if lane.is_full:
         raise TooManyRequestsError("Too many requests, please try again later.", retry_after_s=1)
     lane.count += 1
     try:
@@ -281,21 +293,21 @@ async def _in_flight(bounds: Bounds, verb: str) -> AsyncIterator[None]:
         lane.count -= 1
 
 
-def _checked(request: ApiRequest | None, message: Any, *, streams: bool) -> ApiRequest:
+def _validate_request(request: ApiRequest | None, message: Any, *, streams: bool) -> ApiRequest:
     """Return a gRPC request, or raise if REST would refuse it or could not express it."""
     if request is None:
         raise NotFoundError("the server could not find the requested resource")
     if request.subresource in _ELSEWHERE and not streams:
         raise MethodNotAllowedError(_ELSEWHERE[request.subresource])
-    check_segment("Namespace", message.namespace)
-    check_segment("Name", request.name)
-    check_served(request)
+    check_path_segment("Namespace", message.namespace)
+    check_path_segment("Name", request.name)
+    check_verb_is_served(request)
     if request.verb in ("update", "patch") and not request.name:
-        raise not_allowed()
+        raise method_not_allowed_error()
     return request
 
 
-def _attributes(request: ApiRequest) -> Attributes:
+def _authorization_attributes(request: ApiRequest) -> RequestAttributes:
     """Return the authorization attributes of a gRPC request; those of a create have no name.
 
     Over REST a create goes to the collection. With the name, a rule with `resourceNames` could
@@ -306,14 +318,16 @@ def _attributes(request: ApiRequest) -> Attributes:
     return request.attributes
 
 
-def _unknown(verb: str, message: Any) -> Attributes:
+def _unserved_resource_attributes(verb: str, message: Any) -> RequestAttributes:
     asked = message.resource
     part = getattr(message, "subresource", "")
     name = getattr(message, "name", "") if part or verb != "create" else ""
-    return Attributes(verb, asked.group, asked.version, asked.plural, part, message.namespace, name)
+    return RequestAttributes(
+        verb, asked.group, asked.version, asked.plural, part, message.namespace, name
+    )
 
 
-def _describe(record: Record, caller: Caller) -> None:
+def _fill_audit_record(record: AuditRecord, caller: CallCredentials) -> None:
     """Add a gRPC call's audit ID, user agent and source IP to its audit record."""
     metadata = dict(caller.metadata)
     record.audit_id, record.user_agent = (
@@ -324,7 +338,7 @@ def _describe(record: Record, caller: Caller) -> None:
     record.annotations[_LISTENER] = "grpc"
 
 
-def _uri(asked: Attributes, message: Any) -> str:
+def _equivalent_rest_uri(asked: RequestAttributes, message: Any) -> str:
     """Return the REST URI that equals a gRPC request, so one audit log search finds both."""
     prefix = ("apis", asked.group) if asked.group else ("api",)
     within = ("namespaces", message.namespace) if message.namespace else ()

@@ -31,7 +31,7 @@ async def list_masters(verbs: Verbs, user: User) -> list[str]:
 
 
 def list_resources(discovery: Discovery) -> list[pb.ServedResource]:
-    documents = (discovery.aggregated("v2", core=core).body for core in (True, False))
+    documents = (discovery.aggregated_discovery("v2", core=core).body for core in (True, False))
     return [
         pb.ServedResource(
             resource=pb.Resource(

@@ -42,12 +42,12 @@ _SIZES: Final = ((1024, 32), (1024, 8), (512, 8), (512, 4), (256, 2), (128, 1), 
 """The characters of each text and the number of causes that are tried, until the error fits."""
 
 
-async def abort(context: Any, error: StatusError) -> NoReturn:
+async def abort_call(context: Any, error: StatusError) -> NoReturn:
     """End a gRPC call with an API error."""
     code = _CODES.get(error.code, grpc.StatusCode.INTERNAL)
     if isinstance(error, AlreadyExistsError):
         code = grpc.StatusCode.ALREADY_EXISTS
-    message, details, status = _encode(error, code)
+    message, details, status = _encode_error(error, code)
     if LARGE_ERRORS in (context.invocation_metadata() or ()):
         whole = orjson.dumps(error.to_status())
         status = whole if len(whole) <= _LARGE_STATUS_BYTES else status
@@ -55,11 +55,11 @@ async def abort(context: Any, error: StatusError) -> NoReturn:
     raise AssertionError("grpcio's abort has returned")
 
 
-def _encode(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes, bytes]:
+def _encode_error(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes, bytes]:
     """Return the message and both statuses, short enough when percent-encoded and in base64."""
     message, details, status = "", b"", b""
     for length, causes in _SIZES:
-        short = _shorten(error, length, causes)
+        short = _truncate_error(error, length, causes)
         message, status = short.message, orjson.dumps(short.to_status())
         details = _rpc_status(short, code, len(error.causes)).SerializeToString()
         if len(quote(message, safe=" ")) + (len(details) + len(status)) * 4 // 3 <= _TRAILER_BYTES:
@@ -67,15 +67,15 @@ def _encode(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes, byte
     return message, details, status
 
 
-def _shorten(error: StatusError, length: int, causes: int) -> StatusError:
-    def cut(text: str) -> str:
+def _truncate_error(error: StatusError, length: int, causes: int) -> StatusError:
+    def truncate(text: str) -> str:
         return text if len(text) <= length else f"{text[: length - 3]}..."
 
     short = copy.copy(error)
-    short.message, short.name = cut(error.message), cut(error.name)
-    short.kind, short.group = cut(error.kind), cut(error.group)
+    short.message, short.name = truncate(error.message), truncate(error.name)
+    short.kind, short.group = truncate(error.kind), truncate(error.group)
     short.causes = tuple(
-        Cause(cut(each.reason), cut(each.message), cut(each.field))
+        Cause(truncate(each.reason), truncate(each.message), truncate(each.field))
         for each in error.causes[:causes]
     )
     return short

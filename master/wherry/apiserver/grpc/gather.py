@@ -14,13 +14,13 @@ _ROW: Final = 20
 rollout are not delayed."""
 
 
-class Gatherer:
+class WatchBatchPolicy:
     """Tracks the message rate of one gRPC watch, to decide when to batch its events."""
 
     def __init__(self) -> None:
         self._due = float("-inf")  # when those so far would have been sent, one every `GATHER_S`
 
-    def waits_after(self, events: int, now: float) -> bool:
+    def should_wait_after_send(self, events: int, now: float) -> bool:
         """Record a sent message of `events` events; tell whether to wait `GATHER_S` for more."""
         self._due = max(self._due, now) + GATHER_S
         return events >= _BURST or self._due - now > _ROW * GATHER_S

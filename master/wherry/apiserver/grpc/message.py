@@ -25,7 +25,7 @@ _PATCH_TYPES = {name: each for each in PatchType for name in (each.name.lower(),
 JSON = "application/json"
 
 
-def batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
+def split_into_batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
     """Split watch events into gRPC messages of at most 100 events and about 64 KB.
 
     Messages are built lazily, so a watcher that does not read costs a copy of one message, and not
@@ -44,7 +44,7 @@ def batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
         yield batch
 
 
-def check_asked(*texts: str) -> None:
+def check_list_options_size(*texts: str) -> None:
     """Limit a gRPC request's selectors and continue token to the size of a REST URL.
 
     Raises:
@@ -56,7 +56,7 @@ def check_asked(*texts: str) -> None:
         )
 
 
-def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
+def decode_request_object(request: ApiRequest, message: Any) -> dict[str, Any]:
     """Decode the JSON object of a gRPC create or update, with the limits of a REST body.
 
     Duplicate fields are looked for only if the client sets `field_validation`: the search costs as
@@ -65,7 +65,7 @@ def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
     Raises:
         BadRequestError: the body is not an object, or is of another kind.
     """
-    part = request.served
+    part = request.served_subresource
     body = part.body if part is not None else None
     validation = message.options.field_validation or "Ignore"
     obj, warnings = decode_object(
@@ -75,7 +75,7 @@ def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
     return obj
 
 
-def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
+def decode_request_patch(request: ApiRequest, message: pb.PatchRequest) -> Any:
     """Decode the JSON patch of a gRPC PatchRequest; warnings are added to `request`.
 
     Raises:
@@ -89,7 +89,7 @@ def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
     return patch
 
 
-def manager(user: User, message: Any) -> str:
+def default_field_manager(user: User, message: Any) -> str:
     """Return the default field manager of a write: the name of the client's component.
 
     A server-side apply has no default.
@@ -99,10 +99,10 @@ def manager(user: User, message: Any) -> str:
         and _PATCH_TYPES.get(message.patch_type) is PatchType.APPLY
     ):
         return ""
-    return user.component
+    return user.default_field_manager
 
 
-def patch_type(text: str) -> PatchType:
+def parse_patch_type(text: str) -> PatchType:
     """Return the `PatchType` for a media type, or for a short name such as `merge`.
 
     Raises:
@@ -115,7 +115,7 @@ def patch_type(text: str) -> PatchType:
     return _PATCH_TYPES[text]
 
 
-def page_bytes(message: pb.ListRequest, *, public: bool) -> int:
+def max_page_bytes(message: pb.ListRequest, *, public: bool) -> int:
     """Return how many bytes of JSON a page may have; 0 for no limit.
 
     Port 6444 has no default, because its earlier clients take a list without `limit` for whole.

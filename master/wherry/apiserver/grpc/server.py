@@ -11,7 +11,7 @@ from grpc_reflection.v1alpha import reflection
 
 from wherry.api.errors import ConfigError
 from wherry.apiserver.grpc.service import ClusterService
-from wherry.apiserver.grpc.unreadable import UnreadableInterceptor
+from wherry.apiserver.grpc.unreadable import MalformedMessageInterceptor
 from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.v1.cluster_pb2_grpc import add_ClusterServicer_to_server
@@ -38,7 +38,7 @@ OPTIONS = (
 )
 
 
-class _Accepted(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
+class _CallAcceptedInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
     def __init__(self, tell: Callable[[], None]) -> None:
         self._tell = tell
 
@@ -65,7 +65,10 @@ class GrpcServer:
         accepted: Callable[[], None] = lambda: None,
     ) -> None:
         self.service = service
-        self._interceptors = [_Accepted(accepted), UnreadableInterceptor(SERVICE)]
+        self._interceptors = [
+            _CallAcceptedInterceptor(accepted),
+            MalformedMessageInterceptor(SERVICE),
+        ]
         self._host = host
         self._tls = tls
         self._reuse_port = reuse_port
@@ -93,7 +96,9 @@ class GrpcServer:
         server = grpc.aio.server(options=options, interceptors=self._interceptors)
         self.add_services(server)
         try:
-            self.port = server.add_secure_port(f"{self._host}:{self.port}", self._credentials())
+            self.port = server.add_secure_port(
+                f"{self._host}:{self.port}", self._load_credentials()
+            )
         except RuntimeError as error:
             raise ConfigError(
                 f"cannot listen on {self._host}:{self.port}: is the port in use?"
@@ -103,13 +108,13 @@ class GrpcServer:
         try:
             while True:
                 await asyncio.sleep(_SWEEP_S)
-                self.service.turnover.sweep()
+                self.service.turnover.trim_if_due()
         finally:
             await self._health.enter_graceful_shutdown()
             self.service.drain()
             await server.stop(DRAIN_S)
 
-    def _credentials(self) -> grpc.ServerCredentials:
+    def _load_credentials(self) -> grpc.ServerCredentials:
         try:
             return server_credentials(self._tls)
         except OSError as error:

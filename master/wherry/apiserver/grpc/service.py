@@ -10,31 +10,31 @@ import orjson
 
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, ServiceUnavailableError, StatusError
-from wherry.apiserver.access.gate import Gate
-from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.access.gate import AuthGate
+from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.forwarder import Forwarder
 from wherry.apiserver.documents.discovery import Discovery
-from wherry.apiserver.filters import Filters
+from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.grpc import structs
-from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
+from wherry.apiserver.grpc.calls import Call, CallCredentials, CallHandler, call_credentials
 from wherry.apiserver.grpc.discovery import list_masters, list_resources
-from wherry.apiserver.grpc.errors import abort
-from wherry.apiserver.grpc.gather import GATHER_S, Gatherer
-from wherry.apiserver.grpc.logs import as_get, read_log
+from wherry.apiserver.grpc.errors import abort_call
+from wherry.apiserver.grpc.gather import GATHER_S, WatchBatchPolicy
+from wherry.apiserver.grpc.logs import as_get_request, read_log
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
-    batches,
-    object_of,
-    page_bytes,
-    patch_of,
-    patch_type,
+    decode_request_object,
+    decode_request_patch,
+    max_page_bytes,
+    parse_patch_type,
+    split_into_batches,
 )
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.streams import PodStreams
-from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.apiserver.tunnel.usage import ResourceMetricsApi
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
@@ -42,15 +42,15 @@ from wherry.apiserver.verbs import (
     User,
     Verbs,
     WatchOptions,
-    Written,
-    check_options,
-    check_write,
-    propagation_causes,
+    WriteResult,
+    check_write_options,
+    propagation_errors,
+    raise_if_invalid_options,
 )
 from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MAX_WRITES
 from wherry.kinds.catalogue import Catalogue, normalize
-from wherry.system.memory import Turnover
+from wherry.system.memory import HeapTrimmer
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
 
@@ -69,14 +69,14 @@ class ClusterService(ClusterServicer):
     def __init__(
         self,
         verbs: Verbs,
-        gate: Gate,
+        gate: AuthGate,
         *,
         clock: Clock,
-        metrics: Metrics,
+        metrics: RequestMetrics,
         catalogue: Catalogue,
-        usage: NodeUsage | None = None,
+        usage: ResourceMetricsApi | None = None,
         aggregator: Aggregator | None = None,
-        filters: Filters | None = None,
+        filters: RequestFilters | None = None,
         dialer: Dialer | None = None,
         discovery: Discovery | None = None,
     ) -> None:
@@ -85,11 +85,11 @@ class ClusterService(ClusterServicer):
         self._verbs: Verbs = verbs if aggregator is None else Forwarder(verbs, aggregator)
         self._usage = usage
         self._aggregator = aggregator
-        self._reviews = Reviews(gate, clock)
+        self._reviews = ReviewHandler(gate, clock)
         self._metrics = metrics
-        self.calls = Calls(
+        self.calls = CallHandler(
             gate,
-            filters or Filters(gate),
+            filters or RequestFilters(gate),
             catalogue,
             clock=clock,
             metrics=metrics,
@@ -98,7 +98,7 @@ class ClusterService(ClusterServicer):
         )
         self._streams: set[asyncio.Task[Any]] = set()
         self._draining = False
-        self.turnover = Turnover()
+        self.turnover = HeapTrimmer()
 
     def drain(self) -> None:
         """End all streams at shutdown, so that clients go to another server."""
@@ -116,18 +116,18 @@ class ClusterService(ClusterServicer):
             )
 
         try:
-            return await self.calls.discover(caller_of(context), perform)
+            return await self.calls.handle_discovery(call_credentials(context), perform)
         except StatusError as error:
-            await abort(context, error)
+            await abort_call(context, error)
 
     async def Get(self, message: pb.GetRequest, context: Call) -> pb.ObjectReply:
         """Return one object by resource, namespace and name."""
 
         async def perform(request: ApiRequest) -> pb.ObjectReply:
-            raw = await self._reads(request).get(request)
+            raw = await self._read_backend(request).get(request)
             return pb.ObjectReply(object=raw, warnings=request.warnings)
 
-        return await self._call(context, "get", message, perform)
+        return await self._handle_call(context, "get", message, perform)
 
     async def List(self, message: pb.ListRequest, context: Call) -> pb.ListReply:
         """Return one page of the objects that match the request's selectors."""
@@ -139,30 +139,32 @@ class ClusterService(ClusterServicer):
                 limit=max(0, message.limit),  # as over REST
                 continue_token=message.continue_token,
                 revision="0" if message.cached and not message.continue_token else "",
-                most_bytes=page_bytes(message, public=caller_of(context).bounds is not None),
+                most_bytes=max_page_bytes(
+                    message, public=call_credentials(context).bounds is not None
+                ),
             )
             if request.resource.answered_by == ADAPTER and self._aggregator is not None:
                 page = await list_metric(self._aggregator, request, options)
             else:
-                page = await self._reads(request).list(request, options)
+                page = await self._read_backend(request).list(request, options)
             return pb.ListReply(
                 items=page.items, revision=page.revision, continue_token=page.continue_token
             )
 
-        return await self._call(context, "list", message, perform)
+        return await self._handle_call(context, "list", message, perform)
 
     async def Create(self, message: pb.CreateRequest, context: Call) -> pb.ObjectReply:
         """Create an object, or post to a subresource such as `binding`."""
-        return await self._call(context, "create", message, self._writer(message))
+        return await self._handle_call(context, "create", message, self._write_handler(message))
 
     async def Update(self, message: pb.UpdateRequest, context: Call) -> pb.ObjectReply:
-        return await self._call(context, "update", message, self._writer(message))
+        return await self._handle_call(context, "update", message, self._write_handler(message))
 
     async def Patch(self, message: pb.PatchRequest, context: Call) -> pb.ObjectReply:
-        return await self._call(context, "patch", message, self._writer(message))
+        return await self._handle_call(context, "patch", message, self._write_handler(message))
 
     async def Delete(self, message: pb.DeleteRequest, context: Call) -> pb.ObjectReply:
-        return await self._call(context, "delete", message, self._writer(message))
+        return await self._handle_call(context, "delete", message, self._write_handler(message))
 
     async def DeleteCollection(
         self, message: pb.DeleteCollectionRequest, context: Call
@@ -181,13 +183,13 @@ class ClusterService(ClusterServicer):
             page = await self._verbs.delete_collection(request, selection, options)
             return pb.DeleteCollectionReply(continue_token=page.continue_token)
 
-        return await self._call(context, "deletecollection", message, perform)
+        return await self._handle_call(context, "deletecollection", message, perform)
 
     async def Watch(  # type: ignore[override]  # a coroutine that writes: it can be ended cleanly
         self, message: pb.WatchRequest, context: Call
     ) -> None:
         """Stream watch events until the client disconnects or this server shuts down."""
-        bounds = caller_of(context).bounds
+        bounds = call_credentials(context).bounds
 
         async def perform(request: ApiRequest) -> None:
             options = WatchOptions(
@@ -200,11 +202,11 @@ class ClusterService(ClusterServicer):
             events = self._verbs.watch(request, options)
             with suppress(grpc.aio.InternalError):  # the client went away during a write
                 await context.send_initial_metadata(())
-                await self._stream(context, self._watch_batches(events, message))
+                await self._stream_replies(context, self._watch_batches(events, message))
 
-        await self._call(context, "watch", message, perform, streams=True)
+        await self._handle_call(context, "watch", message, perform, streams=True)
         if bounds is not None:  # a loop that simply ends looks like success
-            await abort(context, ServiceUnavailableError(_WATCH_ENDED))
+            await abort_call(context, ServiceUnavailableError(_WATCH_ENDED))
 
     async def Log(  # type: ignore[override]  # as Watch
         self, message: pb.LogRequest, context: Call
@@ -214,66 +216,70 @@ class ClusterService(ClusterServicer):
         async def perform(request: ApiRequest) -> None:
             with suppress(grpc.aio.InternalError):  # as in Watch
                 await context.send_initial_metadata(())
-                await self._stream(context, read_log(self._pods, request, message))
+                await self._stream_replies(context, read_log(self._pods, request, message))
 
-        await self._call(context, "get", as_get(message), perform, streams=True)
+        await self._handle_call(context, "get", as_get_request(message), perform, streams=True)
         if self._draining:
-            await abort(context, ServiceUnavailableError("the API server is shutting down"))
+            await abort_call(context, ServiceUnavailableError("the API server is shutting down"))
 
     async def Batch(  # type: ignore[override]  # as Watch
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
     ) -> None:
         """Perform a stream of writes, up to 32 at a time; each reply has its request's id."""
-        caller = await self._accepted(context, "Batch")
+        caller = await self._authenticate_stream(context, "Batch")
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
-        async def one(message: pb.BatchRequest) -> None:
+        async def answer_message(message: pb.BatchRequest) -> None:
             try:
-                reply = await self._batched(caller, message)
+                reply = await self._answer_batch_request(caller, message)
                 async with writing:
                     with suppress(grpc.aio.InternalError):  # as in Watch
                         await context.write(reply)
             finally:
                 slots.release()
 
-        async def read() -> None:
+        async def read_requests() -> None:
             async for message in request_iterator:
                 await slots.acquire()
-                tasks.create_task(one(message))
+                tasks.create_task(answer_message(message))
 
         async with asyncio.TaskGroup() as tasks:
             if not self._draining:
-                reader = tasks.create_task(read())
+                reader = tasks.create_task(read_requests())
                 self._streams.add(reader)
                 reader.add_done_callback(self._streams.discard)
 
     async def WriteMany(self, message: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
         """Perform independent writes concurrently, and return the replies in request order."""
-        caller = await self._accepted(context, "WriteMany")
+        caller = await self._authenticate_stream(context, "WriteMany")
         if len(message.writes) > MAX_WRITES:
-            await abort(context, BadRequestError(f"a call takes at most {MAX_WRITES} writes"))
+            await abort_call(context, BadRequestError(f"a call takes at most {MAX_WRITES} writes"))
         async with asyncio.TaskGroup() as tasks:
-            writes = [tasks.create_task(self._batched(caller, one)) for one in message.writes]
+            writes = [
+                tasks.create_task(self._answer_batch_request(caller, one)) for one in message.writes
+            ]
         return pb.WriteManyReply(replies=[write.result() for write in writes])
 
-    async def _accepted(self, context: Call, method: str) -> Caller:
+    async def _authenticate_stream(self, context: Call, method: str) -> CallCredentials:
         """Authenticate a Batch or WriteMany call and return its credentials, or abort it."""
-        caller = caller_of(context)
+        caller = call_credentials(context)
         try:
             await self.calls.authenticate(caller, f"/wherry.wire.v1.Cluster/{method}")
         except StatusError as error:
-            await abort(context, error)
+            await abort_call(context, error)
         return caller
 
-    async def _batched(self, caller: Caller, message: pb.BatchRequest) -> pb.BatchReply:
+    async def _answer_batch_request(
+        self, caller: CallCredentials, message: pb.BatchRequest
+    ) -> pb.BatchReply:
         verb = message.WhichOneof("request")
         if verb is None:
             status = BadRequestError("the batch request is empty").to_status()
             return pb.BatchReply(id=message.id, status=orjson.dumps(status))
         write = getattr(message, verb)
         try:
-            reply = await self.calls.answer(caller, verb, write, self._writer(write))
+            reply = await self.calls.handle_request(caller, verb, write, self._write_handler(write))
         except StatusError as error:
             return pb.BatchReply(id=message.id, status=orjson.dumps(error.to_status()))
         value = reply.value if reply.HasField("value") else None
@@ -283,30 +289,30 @@ class ClusterService(ClusterServicer):
 
     # How a call is carried out
 
-    def _reads(self, request: ApiRequest) -> Verbs | NodeUsage:
-        """Return the backend for a get or list: `NodeUsage` for metrics.k8s.io, else storage."""
+    def _read_backend(self, request: ApiRequest) -> Verbs | ResourceMetricsApi:
+        """Return the backend for a get or list: `ResourceMetricsApi` for metrics.k8s.io, else storage."""
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
 
     async def _watch_batches(
         self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest
     ) -> AsyncGenerator[pb.WatchBatch, None]:
-        gatherer, loop = Gatherer(), asyncio.get_running_loop()
+        gatherer, loop = WatchBatchPolicy(), asyncio.get_running_loop()
         with_structs = structs.wants_struct(message)
-        self._metrics.opened("grpc")
+        self._metrics.long_running_started("grpc")
         try:
-            async with aclosing(_closable(events)) as source:
+            async with aclosing(_as_closable_generator(events)) as source:
                 async for some in source:
-                    for batch in batches(some):
+                    for batch in split_into_batches(some):
                         if with_structs:
                             await structs.convert_reply(batch)
                         yield batch
-                    if gatherer.waits_after(len(some), loop.time()):
+                    if gatherer.should_wait_after_send(len(some), loop.time()):
                         await asyncio.sleep(GATHER_S)
         finally:
-            self._metrics.closed("grpc")
+            self._metrics.long_running_ended("grpc")
 
-    async def _stream(self, context: Call, replies: AsyncGenerator[Any, None]) -> None:
+    async def _stream_replies(self, context: Call, replies: AsyncGenerator[Any, None]) -> None:
         """Send replies until they end, or this server drains."""
         task = asyncio.current_task()
         if task is None or self._is_draining():
@@ -322,18 +328,18 @@ class ClusterService(ClusterServicer):
             task.uncancel()
         finally:
             self._streams.discard(task)
-            self.turnover.let_go(_STREAM_BYTES)
+            self.turnover.count_freed(_STREAM_BYTES)
 
     def _is_draining(self) -> bool:
         return self._draining  # asked anew after each wait
 
-    def _writer(self, message: Any) -> Callable[[ApiRequest], Awaitable[pb.ObjectReply]]:
+    def _write_handler(self, message: Any) -> Callable[[ApiRequest], Awaitable[pb.ObjectReply]]:
         """Return the coroutine function that performs a create, update, patch or delete."""
 
         async def perform(request: ApiRequest) -> pb.ObjectReply:
             options = message.options
             kind = type(message).__name__.replace("Request", "Options")
-            check_write(kind, options.field_manager, options.field_validation)
+            check_write_options(kind, options.field_manager, options.field_validation)
             request.dry_run, request.force = options.dry_run, options.force
             request.field_manager = options.field_manager or request.field_manager
             request.field_validation = options.field_validation or "Warn"
@@ -342,27 +348,29 @@ class ClusterService(ClusterServicer):
 
         return perform
 
-    async def _write(self, request: ApiRequest, message: Any) -> Written:
+    async def _write(self, request: ApiRequest, message: Any) -> WriteResult:
         match message:
             case pb.CreateRequest() if request.resource.answered_by == "reviews":
                 kind = request.resource.kind
-                obj, _ = normalize(kind, object_of(request, message), "Ignore")
-                answered = await self._reviews.answer(
+                obj, _ = normalize(kind, decode_request_object(request, message), "Ignore")
+                answered = await self._reviews.answer_review(
                     kind.kind, obj, request.user, request.namespace
                 )
-                return Written(orjson.dumps(answered))
+                return WriteResult(orjson.dumps(answered))
             case pb.CreateRequest():
-                return await self._verbs.create(request, object_of(request, message))
+                return await self._verbs.create(request, decode_request_object(request, message))
             case pb.UpdateRequest():
-                return await self._verbs.update(request, object_of(request, message))
+                return await self._verbs.update(request, decode_request_object(request, message))
             case pb.PatchRequest():
-                form = patch_type(message.patch_type)
-                return await self._verbs.patch(request, patch_of(request, message), form)
+                form = parse_patch_type(message.patch_type)
+                return await self._verbs.patch(
+                    request, decode_request_patch(request, message), form
+                )
             case _:
                 options = _delete_options(message, message.uid, message.resource_version)
                 return await self._verbs.delete(request, options)
 
-    async def _call(
+    async def _handle_call(
         self,
         context: Call,
         verb: str,
@@ -372,20 +380,20 @@ class ClusterService(ClusterServicer):
         streams: bool = False,
     ) -> T:
         try:
-            return await self.calls.answer(
-                caller_of(context), verb, message, perform, streams=streams
+            return await self.calls.handle_request(
+                call_credentials(context), verb, message, perform, streams=streams
             )
         except StatusError as error:
-            await abort(context, error)
+            await abort_call(context, error)
 
 
 def _delete_options(message: Any, uid: str = "", revision: str = "") -> DeleteOptions:
     grace = message.grace_seconds if message.HasField("grace_seconds") else None
-    check_options("DeleteOptions", propagation_causes(message.propagation))
+    raise_if_invalid_options("DeleteOptions", propagation_errors(message.propagation))
     return DeleteOptions(grace, message.propagation, uid, revision)
 
 
-async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:
+async def _as_closable_generator(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:
     """Wrap an async iterator in a generator whose `aclose()` also closes the iterator."""
     try:
         async for event in events:

@@ -12,7 +12,7 @@ import orjson
 from google.protobuf.struct_pb2 import Struct, Value
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.long_work import computed, is_large
+from wherry.apiserver.long_work import is_large, offload_if_long
 from wherry.wire.v1 import cluster_pb2 as pb
 
 PAGE_BYTES: Final = 512 * 1024
@@ -43,7 +43,11 @@ async def convert_request(request: Any) -> bytes:
     if getattr(request, field):
         raise BadRequestError(f"give either {field} or value, not both")
     value = request.value
-    raw = orjson.dumps(await computed(partial(_plain, value), long=value.ByteSize() > _LARGE_BYTES))
+    raw = orjson.dumps(
+        await offload_if_long(
+            partial(_struct_to_plain, value), long=value.ByteSize() > _LARGE_BYTES
+        )
+    )
     setattr(request, field, raw)
     return raw
 
@@ -58,14 +62,14 @@ async def convert_reply(reply: Any, *, written: bool = False) -> None:
     """
     match reply:
         case pb.ListReply():
-            reply.values.extend([await _struct(raw) for raw in reply.items])
+            reply.values.extend([await _json_to_struct(raw) for raw in reply.items])
             reply.ClearField("items")
         case pb.WatchBatch():
             for event in reply.events:
                 await convert_reply(event)
         case pb.ObjectReply() | pb.Event() if reply.object:
             try:
-                reply.value.CopyFrom(await _struct(reply.object))
+                reply.value.CopyFrom(await _json_to_struct(reply.object))
                 reply.ClearField("object")
             except BadRequestError:
                 if not written:
@@ -74,10 +78,10 @@ async def convert_reply(reply: Any, *, written: bool = False) -> None:
             pass
 
 
-async def _struct(raw: bytes) -> Struct:
+async def _json_to_struct(raw: bytes) -> Struct:
     def convert() -> Struct:
         obj, struct = orjson.loads(raw), Struct()
-        if _is_deeper(obj, _MAX_DEPTH):
+        if _exceeds_depth(obj, _MAX_DEPTH):
             raise BadRequestError(
                 f"{obj.get('metadata', {}).get('name')} is nested more than {_MAX_DEPTH} levels "
                 "deep, which a Struct cannot carry: use the format JSON"
@@ -86,26 +90,26 @@ async def _struct(raw: bytes) -> Struct:
         return struct
 
     await asyncio.sleep(0)
-    return await computed(convert, long=is_large(raw))
+    return await offload_if_long(convert, long=is_large(raw))
 
 
-def _is_deeper(value: Any, levels: int) -> bool:
+def _exceeds_depth(value: Any, levels: int) -> bool:
     if not isinstance(value, dict | list):
         return False
     children = value.values() if isinstance(value, dict) else value
-    return levels == 0 or any(_is_deeper(child, levels - 1) for child in children)
+    return levels == 0 or any(_exceeds_depth(child, levels - 1) for child in children)
 
 
-def _plain(value: Struct | Value) -> Any:
+def _struct_to_plain(value: Struct | Value) -> Any:
     if isinstance(value, Struct):
-        return {key: _plain(value.fields[key]) for key in sorted(value.fields)}
+        return {key: _struct_to_plain(value.fields[key]) for key in sorted(value.fields)}
     match value.WhichOneof("kind"):
         case "struct_value":
-            return _plain(value.struct_value)
+            return _struct_to_plain(value.struct_value)
         case "list_value":
-            return [_plain(each) for each in value.list_value.values]
+            return [_struct_to_plain(each) for each in value.list_value.values]
         case "number_value":
-            return _number(value.number_value)
+            return _exact_number(value.number_value)
         case "string_value":
             return value.string_value
         case "bool_value":
@@ -114,7 +118,7 @@ def _plain(value: Struct | Value) -> Any:
             return None
 
 
-def _number(number: float) -> int | float:
+def _exact_number(number: float) -> int | float:
     if not math.isfinite(number) or abs(number) >= _EXACT:
         raise BadRequestError(f"a Struct cannot carry {number} exactly: send the object as JSON")
     return int(number) if number.is_integer() else number

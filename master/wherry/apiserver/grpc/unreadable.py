@@ -12,18 +12,18 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.grpc.errors import abort
+from wherry.apiserver.grpc.errors import abort_call
 
 UNREADABLE = "the message cannot be read as protobuf"
 Handler = Any
 """A `grpc.RpcMethodHandler`; its type stubs lack the fields that are needed here."""
 
 
-class _Unreadable:
+class _MalformedMessage:
     """Stands for a request message that could not be decoded."""
 
 
-class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # stubs only
+class MalformedMessageInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # stubs only
     """Makes a gRPC service answer undecodable request messages with INVALID_ARGUMENT."""
 
     def __init__(self, service: str) -> None:
@@ -45,55 +45,55 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
             return known
         handler = await continuation(details)
         if handler is not None and method.startswith(self._prefix):
-            handler = self._methods[method] = self._tolerant(handler)
+            handler = self._methods[method] = self._wrap_handler(handler)
         return handler
 
-    def _tolerant(self, handler: Handler) -> Handler:
+    def _wrap_handler(self, handler: Handler) -> Handler:
         read = handler.request_deserializer
 
-        def tolerant_read(data: bytes) -> Any:
+        def deserialize_or_mark(data: bytes) -> Any:
             try:
                 return read(data)
             except DecodeError:
-                return _Unreadable()
+                return _MalformedMessage()
 
-        handler = handler._replace(request_deserializer=tolerant_read)
+        handler = handler._replace(request_deserializer=deserialize_or_mark)
         if handler.stream_stream is not None:
-            return handler._replace(stream_stream=self._stream(handler.stream_stream))
+            return handler._replace(stream_stream=self._wrap_stream(handler.stream_stream))
         kind = "unary_stream" if handler.unary_stream is not None else "unary_unary"
-        return handler._replace(**{kind: self._unary(getattr(handler, kind))})
+        return handler._replace(**{kind: self._wrap_unary(getattr(handler, kind))})
 
-    def _unary(self, perform: Callable[[Any, Any], Awaitable[Any]]) -> Any:
-        async def checked(request: Any, context: Any) -> Any:
-            if isinstance(request, _Unreadable):
-                await _refuse(context)
+    def _wrap_unary(self, perform: Callable[[Any, Any], Awaitable[Any]]) -> Any:
+        async def reject_malformed(request: Any, context: Any) -> Any:
+            if isinstance(request, _MalformedMessage):
+                await _abort_as_malformed(context)
             return await perform(request, context)
 
-        return checked
+        return reject_malformed
 
-    def _stream(self, perform: Callable[[Any, Any], Awaitable[None]]) -> Any:
+    def _wrap_stream(self, perform: Callable[[Any, Any], Awaitable[None]]) -> Any:
         """Wrap a streaming gRPC method, so that it fails at the first undecodable message.
 
         The messages before that one are still answered.
         """
 
-        async def checked(requests: AsyncIterator[Any], context: Any) -> None:
+        async def reject_malformed(requests: AsyncIterator[Any], context: Any) -> None:
             stopped = False
 
-            async def readable() -> AsyncIterator[Any]:
+            async def well_formed_requests() -> AsyncIterator[Any]:
                 nonlocal stopped
                 async for request in requests:
-                    if isinstance(request, _Unreadable):
+                    if isinstance(request, _MalformedMessage):
                         stopped = True
                         return
                     yield request
 
-            await perform(readable(), context)
+            await perform(well_formed_requests(), context)
             if stopped:
-                await _refuse(context)
+                await _abort_as_malformed(context)
 
-        return checked
+        return reject_malformed
 
 
-async def _refuse(context: Any) -> NoReturn:
-    await abort(context, BadRequestError(UNREADABLE))
+async def _abort_as_malformed(context: Any) -> NoReturn:
+    await abort_call(context, BadRequestError(UNREADABLE))

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 
 BLOCK_BYTES: Final = 32 << 10
 """A block ends at this size before compression: zlib's window, and what reading one object costs."""
@@ -19,11 +19,11 @@ Version = tuple[bytes, bytes]
 _decode = msgspec.msgpack.Decoder(list[Version]).decode
 
 
-class DamagedError(Exception):
+class HistoryCorruptError(Exception):
     """The history's file is damaged for good, and has to be discarded."""
 
 
-class Block(NamedTuple):
+class VersionBlock(NamedTuple):
     """A compressed, possibly encrypted group of object versions in the history database.
 
     `resource` is the objects' key prefix in the store, and `provider` the encryption provider's
@@ -36,43 +36,49 @@ class Block(NamedTuple):
     data: bytes
 
 
-def pack(encryption: Encryption, number: int, resource: str, versions: Sequence[Version]) -> Block:
+def pack_block(
+    encryption: EncryptionPolicy, number: int, resource: str, versions: Sequence[Version]
+) -> VersionBlock:
     """Compress object versions into a history block, encrypted as `resource` is in the store."""
-    return _sealed(encryption, number, resource, zlib.compress(msgspec.msgpack.encode(versions), 1))
+    return _encrypt_block(
+        encryption, number, resource, zlib.compress(msgspec.msgpack.encode(versions), 1)
+    )
 
 
-def unpack(encryption: Encryption, block: Block) -> list[Version]:
-    """Decrypt and decompress the object versions of a history block, or raise `DamagedError`."""
+def unpack_block(encryption: EncryptionPolicy, block: VersionBlock) -> list[Version]:
+    """Decrypt and decompress the object versions of a history block, or raise `HistoryCorruptError`."""
     try:
-        return _decode(zlib.decompress(_opened(encryption, block)))
+        return _decode(zlib.decompress(_decrypt_block(encryption, block)))
     except (zlib.error, msgspec.DecodeError) as error:
-        raise DamagedError(f"a block of {block.resource}: {error}") from error
+        raise HistoryCorruptError(f"a block of {block.resource}: {error}") from error
 
 
-def encrypt_again(encryption: Encryption, block: Block) -> Block:
-    """Re-encrypt a history block with the current provider, or raise `DamagedError`."""
-    return _sealed(encryption, block.id, block.resource, _opened(encryption, block))
+def reencrypt_block(encryption: EncryptionPolicy, block: VersionBlock) -> VersionBlock:
+    """Re-encrypt a history block with the current provider, or raise `HistoryCorruptError`."""
+    return _encrypt_block(encryption, block.id, block.resource, _decrypt_block(encryption, block))
 
 
-def is_stale(encryption: Encryption, resource: str, provider: str) -> bool:
+def needs_reencryption(encryption: EncryptionPolicy, resource: str, provider: str) -> bool:
     """Tell whether new history blocks of `resource` use another encryption than `provider`."""
-    return provider.encode() != encryption.wanted(resource.encode())
+    return provider.encode() != encryption.write_prefix(resource.encode())
 
 
-def _sealed(encryption: Encryption, number: int, resource: str, data: bytes) -> Block:
-    for provider in encryption.providers(resource.encode())[:1]:
+def _encrypt_block(
+    encryption: EncryptionPolicy, number: int, resource: str, data: bytes
+) -> VersionBlock:
+    for provider in encryption.providers_for_key(resource.encode())[:1]:
         data = provider.encrypt(resource.encode(), data)
-    return Block(number, resource, encryption.wanted(resource.encode()).decode(), data)
+    return VersionBlock(number, resource, encryption.write_prefix(resource.encode()).decode(), data)
 
 
-def _opened(encryption: Encryption, block: Block) -> bytes:
+def _decrypt_block(encryption: EncryptionPolicy, block: VersionBlock) -> bytes:
     if not block.provider:
         return block.data
     resource = block.resource.encode()
-    for provider in encryption.providers(resource):
+    for provider in encryption.providers_for_key(resource):
         if provider.prefix.decode() == block.provider:
             try:
                 return provider.decrypt(resource, block.data)
             except ValueError as error:
-                raise DamagedError(f"a block of {block.resource}: {error}") from error
-    raise DamagedError(f"the encryption configuration lacks a key of {block.resource}")
+                raise HistoryCorruptError(f"a block of {block.resource}: {error}") from error
+    raise HistoryCorruptError(f"the encryption configuration lacks a key of {block.resource}")

@@ -31,7 +31,7 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.apiserver.history import shares
-from wherry.apiserver.history.block import Block, DamagedError
+from wherry.apiserver.history.block import HistoryCorruptError, VersionBlock
 from wherry.apiserver.history.keys import NAMESPACES
 
 T = TypeVar("T")
@@ -73,11 +73,11 @@ class DiskError(Exception):
     """The history's SQLite file cannot be used for now, as on a full disk; the message says why."""
 
 
-class TooSmallError(Exception):
+class HistoryTooSmallError(Exception):
     """The current objects alone need more space than `--history-max-bytes` allows."""
 
 
-class Type(IntEnum):
+class ChangeType(IntEnum):
     """The type of a history change: added, modified or deleted.
 
     The flag `FOUND` is added if the recorder found the change by comparison, and not in a watch.
@@ -91,7 +91,7 @@ class Type(IntEnum):
 FOUND: Final = 4
 
 
-class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class ChangeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One recorded change: its time, key and revision, and where its version is stored."""
 
     time: int
@@ -102,12 +102,12 @@ class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
     slot: int
 
     @property
-    def deleted(self) -> bool:
+    def is_deletion(self) -> bool:
         """Whether the recorded change is a deletion."""
-        return self.type & ~FOUND == Type.DELETED
+        return self.type & ~FOUND == ChangeType.DELETED
 
 
-class State(msgspec.Struct, frozen=True):
+class RecorderState(msgspec.Struct, frozen=True):
     """The history recorder's progress, as saved in the database. Times are in microseconds.
 
     Attributes:
@@ -133,32 +133,38 @@ class State(msgspec.Struct, frozen=True):
     trimmed: dict[str, _Time] = {}
 
 
-class Batch(msgspec.Struct):
+class HistoryBatch(msgspec.Struct):
     """The change rows, blocks and namespaces (name, uid, time) that one transaction appends."""
 
     rows: list[tuple[int, str, int, int, int, int]] = []
-    blocks: list[Block] = []
+    blocks: list[VersionBlock] = []
     namespaces: list[tuple[str, str, int]] = []
 
 
-class Tables:
+class HistoryTables:
     """The SQL statements on the history's tables, for use inside one transaction."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
 
-    def _one(self, query: str, *values: object) -> Any:
+    def _query_scalar(self, query: str, *values: object) -> Any:
         found = self._execute(query, values).fetchone()
         return found and found[0]
 
-    def _rows(self, query: str, *values: object) -> list[Row]:
-        return msgspec.json.decode(self._one(f"{_ROWS} ({query})", *values), type=list[Row])
+    def _query_rows(self, query: str, *values: object) -> list[ChangeRow]:
+        return msgspec.json.decode(
+            self._query_scalar(f"{_ROWS} ({query})", *values), type=list[ChangeRow]
+        )
 
-    def state(self) -> State:
-        """Return the history recorder's saved progress; an empty `State` for a new database."""
-        return msgspec.json.decode(self._one("SELECT json FROM state") or "{}", type=State)
+    def load_state(self) -> RecorderState:
+        """Return the history recorder's saved progress; an empty `RecorderState` for a new database."""
+        return msgspec.json.decode(
+            self._query_scalar("SELECT json FROM state") or "{}", type=RecorderState
+        )
 
-    def at(self, time: int, first: str, end: str, limit: int = -1, floor: int = 0) -> list[Row]:
+    def rows_at_time(
+        self, time: int, first: str, end: str, limit: int = -1, floor: int = 0
+    ) -> list[ChangeRow]:
         """Return the last row up to `time` of each object that existed then, sorted by key.
 
         Only keys in [`first`, `end`) and rows from the time `floor` on are considered.
@@ -168,21 +174,23 @@ class Tables:
             "  WHERE key >= ? AND key < ? AND time BETWEEN ? AND ? GROUP BY key ORDER BY key)"
             " CROSS JOIN changes own ON own.time = last WHERE type & 3 != 2 LIMIT ?"
         )
-        return sorted(self._rows(query, first, end, floor, time, limit), key=lambda row: row.key)
+        return sorted(
+            self._query_rows(query, first, end, floor, time, limit), key=lambda row: row.key
+        )
 
-    def of_key(self, key: str, after: int, until: int, limit: int) -> list[Row]:
+    def changes_of_key(self, key: str, after: int, until: int, limit: int) -> list[ChangeRow]:
         """Return up to `limit` changes of `key` with a time in (after, until], oldest first."""
         query = (
             "SELECT * FROM changes WHERE key = ? AND time > ? AND time <= ? ORDER BY time LIMIT ?"
         )
-        return self._rows(query, key, after, until, limit)
+        return self._query_rows(query, key, after, until, limit)
 
-    def last_version(self, key: str) -> Row | None:
+    def last_version(self, key: str) -> ChangeRow | None:
         """Return the last change of `key` that is no deletion."""
         query = "SELECT * FROM changes WHERE key = ? AND type & 3 != 2 ORDER BY time DESC LIMIT 1"
-        return next(iter(self._rows(query, key)), None)
+        return next(iter(self._query_rows(query, key)), None)
 
-    def between(self, after: int, until: int, part: str, limit: int) -> list[Row]:
+    def changes_between(self, after: int, until: int, part: str, limit: int) -> list[ChangeRow]:
         """Return up to `limit` changes in the time (after, until] whose key contains `part`.
 
         The oldest change comes first.
@@ -191,33 +199,35 @@ class Tables:
             "SELECT * FROM changes WHERE time > ? AND time <= ? AND instr(key, ?) "
             "ORDER BY time LIMIT ?"
         )
-        return self._rows(query, after, until, part, limit)
+        return self._query_rows(query, after, until, part, limit)
 
-    def before(self, rows: Iterable[Row]) -> list[Row]:
+    def preceding_changes(self, rows: Iterable[ChangeRow]) -> list[ChangeRow]:
         """Return the preceding change of the same key for each of `rows` that has one."""
         previous = (
             "SELECT (SELECT max(time) FROM changes WHERE key = own.key AND time < own.time) "
             "FROM json_each(?) JOIN changes own ON own.time = value"
         )
         times = msgspec.json.encode([row.time for row in rows]).decode()
-        return self._rows(f"SELECT * FROM changes WHERE time IN ({previous})", times)  # noqa: S608
+        return self._query_rows(f"SELECT * FROM changes WHERE time IN ({previous})", times)  # noqa: S608
 
-    def block(self, number: int) -> Block:
+    def read_block(self, number: int) -> VersionBlock:
         """Return the block of object versions whose id is `number`."""
         found = self._execute("SELECT * FROM blocks WHERE id = ?", (number,)).fetchone()
-        return Block(*msgspec.convert(found, tuple[int, str, str, bytes]))
+        return VersionBlock(*msgspec.convert(found, tuple[int, str, str, bytes]))
 
-    def namespace(self, name: str) -> tuple[str, int]:
+    def namespace_uid_and_start(self, name: str) -> tuple[str, int]:
         """Return a namespace's latest uid and the time it was first recorded, or ("", 0)."""
         found = self._execute("SELECT uid, time FROM namespaces WHERE name = ?", (name,)).fetchone()
         return msgspec.convert(found or ("", 0), tuple[str, int])
 
-    def providers(self) -> list[tuple[str, str, int]]:
+    def block_counts_by_provider(self) -> list[tuple[str, str, int]]:
         """Return (resource, encryption provider prefix, number of blocks) for each such pair."""
         query = "SELECT resource, provider, count(*) FROM blocks GROUP BY resource, provider"
         return msgspec.convert(self._execute(query).fetchall(), list[tuple[str, str, int]])
 
-    def rewrite(self, resource: str, provider: str, change: Callable[[Block], Block]) -> bool:
+    def rewrite_blocks(
+        self, resource: str, provider: str, change: Callable[[VersionBlock], VersionBlock]
+    ) -> bool:
         """Replace up to 100 blocks of a resource and provider by `change(block)`.
 
         Return whether there were any such blocks.
@@ -225,51 +235,58 @@ class Tables:
         query = "SELECT id FROM blocks WHERE resource = ? AND provider = ? LIMIT 100"
         found = self._execute(query, (resource, provider)).fetchall()
         for (number,) in found:
-            self._execute("REPLACE INTO blocks VALUES (?, ?, ?, ?)", change(self.block(number)))
+            self._execute(
+                "REPLACE INTO blocks VALUES (?, ?, ?, ?)", change(self.read_block(number))
+            )
         return bool(found)
 
-    def append(self, batch: Batch, state: State, *, oldest: int, most_bytes: int) -> State:
+    def append_batch(
+        self, batch: HistoryBatch, state: RecorderState, *, oldest: int, most_bytes: int
+    ) -> RecorderState:
         """Append `batch`, save `state`, drop old history, and return the new state.
 
         Changes before the time `oldest` are dropped, and further old changes until the file fits in
         `most_bytes`, first those of the largest namespace.
 
         Raises:
-            TooSmallError: the file is too large, and nothing more can be dropped.
+            HistoryTooSmallError: the file is too large, and nothing more can be dropped.
         """
         self._insert("changes", batch.rows)
         self._insert("blocks", batch.blocks)
         for namespace in batch.namespaces:
-            if self.namespace(namespace[0])[0] != namespace[1]:
+            if self.namespace_uid_and_start(namespace[0])[0] != namespace[1]:
                 self._execute("REPLACE INTO namespaces VALUES (?, ?, ?)", namespace)
         if state.since and state.since < oldest:
-            state = self._drop(state, min(oldest, state.until))
-        while self._size() > most_bytes:
+            state = self._drop_before(state, min(oldest, state.until))
+        while self._used_bytes() > most_bytes:
             if state.since >= state.until:
-                raise TooSmallError
-            if trim := shares.choose(self._extents(state), state.trimmed, most_bytes):
-                state = self._trim(state, trim)
+                raise HistoryTooSmallError
+            if trim := shares.choose_namespace_to_trim(
+                self._block_extents(state), state.trimmed, most_bytes
+            ):
+                state = self._trim_namespace(state, trim)
                 continue
             span = "FROM changes WHERE time > ? AND time <= ?"
-            count = self._one(f"SELECT count(*) {span}", state.since, state.until)
+            count = self._query_scalar(f"SELECT count(*) {span}", state.since, state.until)
             query = f"SELECT time {span} ORDER BY time LIMIT 1 OFFSET ?"
-            horizon = self._one(query, state.since, state.until, max(count // 16, 64))
-            state = self._drop(state, horizon or state.until)
-        return self._saved(state)
+            horizon = self._query_scalar(query, state.since, state.until, max(count // 16, 64))
+            state = self._drop_before(state, horizon or state.until)
+        return self._save_state(state)
 
-    def cut(self, time: int, reason: str) -> State:
+    def truncate_after(self, time: int, reason: str) -> RecorderState:
         """Delete the changes after `time`, and open a gap at the last remaining change."""
-        state = self.state()
+        state = self.load_state()
         until = max(
-            state.since, self._one("SELECT max(time) FROM changes WHERE time <= ?", time) or 0
+            state.since,
+            self._query_scalar("SELECT max(time) FROM changes WHERE time <= ?", time) or 0,
         )
         until = next((start for start, end, _ in state.gaps if start < until < end), until)
         until = min(until, state.until)
         self._execute("DELETE FROM changes WHERE time > ?", (until,))
         self._execute("DELETE FROM namespaces WHERE time > ?", (until,))
         gaps = tuple(gap for gap in state.gaps if gap[1] <= until)
-        return self._saved(
-            State(
+        return self._save_state(
+            RecorderState(
                 since=state.since,
                 until=until,
                 last=until,
@@ -280,7 +297,7 @@ class Tables:
             )
         )
 
-    def _saved(self, state: State) -> State:
+    def _save_state(self, state: RecorderState) -> RecorderState:
         self._execute("REPLACE INTO state VALUES (1, ?)", (msgspec.json.encode(state),))
         return state
 
@@ -293,22 +310,22 @@ class Tables:
                 self._execute(f"INSERT INTO {table} VALUES {marks}", values)  # noqa: S608
                 done += size
 
-    def _size(self) -> int:
-        used = self._one("PRAGMA page_count") - self._one("PRAGMA freelist_count")
-        return int((used + 1) * self._one("PRAGMA page_size"))
+    def _used_bytes(self) -> int:
+        used = self._query_scalar("PRAGMA page_count") - self._query_scalar("PRAGMA freelist_count")
+        return int((used + 1) * self._query_scalar("PRAGMA page_size"))
 
-    def _extents(self, state: State) -> list[shares.Extent]:
+    def _block_extents(self, state: RecorderState) -> list[shares.BlockExtent]:
         query = (
             "SELECT json_group_array(json_array(last, key, count * ? + length(data))) FROM"
             " (SELECT block, max(time) AS last, key, count(*) AS count FROM changes"
             "  WHERE time > ? AND time <= ? GROUP BY block)"
             " CROSS JOIN blocks ON id = block"
         )
-        found = self._one(query, _ROW_BYTES, state.since, state.until)
-        return msgspec.json.decode(found, type=list[shares.Extent])
+        found = self._query_scalar(query, _ROW_BYTES, state.since, state.until)
+        return msgspec.json.decode(found, type=list[shares.BlockExtent])
 
-    def _trim(self, state: State, trim: shares.Trim) -> State:
-        """Delete one namespace's history as `_drop` deletes that of all."""
+    def _trim_namespace(self, state: RecorderState, trim: shares.NamespaceTrim) -> RecorderState:
+        """Delete one namespace's history as `_drop_before` deletes that of all."""
         for directory in trim.directories:
             span = {"first": directory, "end": f"{directory[:-1]}0", "horizon": trim.horizon}
             self._execute(
@@ -319,7 +336,7 @@ class Tables:
             )
         return replace(state, trimmed={**state.trimmed, trim.namespace: trim.horizon})
 
-    def _drop(self, state: State, horizon: int) -> State:
+    def _drop_before(self, state: RecorderState, horizon: int) -> RecorderState:
         """Delete history before `horizon`, except the last version of each object alive then."""
         horizon = next((end for start, end, _ in state.gaps if start < horizon < end), horizon)
         span = {"since": state.since, "horizon": horizon}
@@ -342,11 +359,11 @@ class Tables:
         return replace(state, since=horizon, gaps=gaps, trimmed=trimmed)
 
 
-class Database:
+class HistoryDatabase:
     """The history's SQLite file in `directory`, used from a thread of its own.
 
     With a `directory` of None the history is in memory, and there is no thread. Every call may
-    raise `DiskError` or `DamagedError`. A deleted file is created again.
+    raise `DiskError` or `HistoryCorruptError`. A deleted file is created again.
     """
 
     def __init__(self, directory: Path | None) -> None:
@@ -355,22 +372,22 @@ class Database:
         self._connection: sqlite3.Connection | None = None
         self._inode = 0
 
-    async def read(self, work: Callable[[Tables], T]) -> T:
+    async def read(self, work: Callable[[HistoryTables], T]) -> T:
         """Run `work` in a read transaction, and return its result."""
-        return await self._run(lambda: self._transact("BEGIN", work))
+        return await self._run_in_thread(lambda: self._transact("BEGIN", work))
 
-    async def write(self, work: Callable[[Tables], T]) -> T:
+    async def write(self, work: Callable[[HistoryTables], T]) -> T:
         """Run `work` in a write transaction; raise `DiskError` if the disk is nearly full."""
 
-        def checked() -> T:
+        def write_if_disk_has_room() -> T:
             self._connect()
             if self._path and shutil.disk_usage(self._path.parent).free < _SPARE_BYTES:
                 raise DiskError(f"less than {_SPARE_BYTES >> 20} MiB are free for {self._path}")
             return self._transact("BEGIN IMMEDIATE", work)
 
-        return await self._run(checked)
+        return await self._run_in_thread(write_if_disk_has_room)
 
-    async def discard(self) -> None:
+    async def delete_files(self) -> None:
         """Delete the history's database file and its journal."""
 
         def delete() -> None:
@@ -379,21 +396,21 @@ class Database:
                 self._path.with_name(f"{FILE_NAME}-journal").unlink(missing_ok=True)
                 self._path.unlink(missing_ok=True)
 
-        await self._run(delete)
+        await self._run_in_thread(delete)
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def recorder_lock(self) -> AsyncIterator[None]:
         """Lock the history for one recorder: the processes of `--workers` share the file."""
         if self._path is None:
             yield
             return
         directory = self._path.parent
 
-        def opened() -> int:
+        def open_directory() -> int:
             directory.mkdir(0o700, parents=True, exist_ok=True)
             return os.open(directory, os.O_RDONLY)
 
-        descriptor = await self._run(opened)
+        descriptor = await self._run_in_thread(open_directory)
         try:
             while not _try_lock(descriptor):  # noqa: ASYNC110  # another process has it
                 await asyncio.sleep(_LOCK_S)
@@ -409,16 +426,16 @@ class Database:
             self._thread.submit(self._disconnect)
             self._thread.shutdown(wait=False)
 
-    async def _run(self, work: Callable[[], T]) -> T:
-        with _mapped(self._path):
+    async def _run_in_thread(self, work: Callable[[], T]) -> T:
+        with _translate_errors(self._path):
             if self._thread is None:
                 return work()
             return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _transact(self, begin: str, work: Callable[[Tables], T]) -> T:
+    def _transact(self, begin: str, work: Callable[[HistoryTables], T]) -> T:
         with self._connect() as connection:
             connection.execute(begin)
-            return work(Tables(connection))
+            return work(HistoryTables(connection))
 
     def _connect(self) -> sqlite3.Connection:
         path = self._path
@@ -431,7 +448,7 @@ class Database:
         if self._connection is None:
             connection = sqlite3.connect(path or ":memory:", isolation_level=None)
             try:
-                _prepare(connection)
+                _initialize_database(connection)
             except BaseException:
                 connection.close()
                 raise
@@ -444,7 +461,7 @@ class Database:
             self._connection = None
 
 
-def _prepare(connection: sqlite3.Connection) -> None:
+def _initialize_database(connection: sqlite3.Connection) -> None:
     # Deleted bytes are overwritten, or values in clear would outlive their encryption.
     for setting in ("secure_delete = ON", "synchronous = NORMAL", "temp_store = MEMORY"):
         connection.execute(f"PRAGMA {setting}")
@@ -452,7 +469,7 @@ def _prepare(connection: sqlite3.Connection) -> None:
     if not found:
         connection.executescript(_SCHEMA)
     elif found != _FORMAT:
-        raise DamagedError(f"the file has format {found}, and this release reads {_FORMAT}")
+        raise HistoryCorruptError(f"the file has format {found}, and this release reads {_FORMAT}")
 
 
 def _try_lock(descriptor: int) -> bool:
@@ -463,7 +480,7 @@ def _try_lock(descriptor: int) -> bool:
 
 
 @contextmanager
-def _mapped(path: Path | None) -> Iterator[None]:
+def _translate_errors(path: Path | None) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -471,14 +488,14 @@ def _mapped(path: Path | None) -> Iterator[None]:
     except (sqlite3.Error, msgspec.DecodeError, UnicodeDecodeError, TypeError) as error:
         if getattr(error, "sqlite_errorcode", 0) & 0xFF in _PASSING:
             raise DiskError(f"{path}: {error}") from error
-        raise DamagedError(str(error)) from error
+        raise HistoryCorruptError(str(error)) from error
 
 
-def providers_in(path: Path) -> list[tuple[str, str, int]]:
+def read_provider_counts(path: Path) -> list[tuple[str, str, int]]:
     """Return the history file's block counts as (resource, encryption provider, count).
 
-    A running server may be using the file. Raises `DiskError` or `DamagedError`.
+    A running server may be using the file. Raises `DiskError` or `HistoryCorruptError`.
     """
     uri = f"{path.absolute().as_uri()}?mode=rw"
-    with _mapped(path), closing(sqlite3.connect(uri, uri=True)) as connection:
-        return Tables(connection).providers() if path.stat().st_size else []
+    with _translate_errors(path), closing(sqlite3.connect(uri, uri=True)) as connection:
+        return HistoryTables(connection).block_counts_by_provider() if path.stat().st_size else []

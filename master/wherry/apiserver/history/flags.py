@@ -7,7 +7,7 @@ import click
 
 from wherry.api.errors import InvalidQuantityError
 from wherry.api.quantity import parse_quantity
-from wherry.process.flags import Flag, minutes_or_off
+from wherry.process.flags import Flag, parse_minutes_or_off
 
 IN_MEMORY: Final = "memory://"
 _HOURS: Final = 168
@@ -15,7 +15,7 @@ _MIB: Final = 256
 _LEAST_BYTES: Final = 1 << 20
 
 
-def _bytes(text: str) -> int:
+def _parse_byte_size(text: str) -> int:
     try:
         size = parse_quantity(text)
     except InvalidQuantityError as error:
@@ -32,12 +32,12 @@ class HistoryFlags:
     history_max_age: Annotated[
         int,
         "How long a master keeps the changes of objects, for 'wherry history'. 0: no history.",
-        Flag(default=f"{_HOURS}h", metavar="DURATION", parse=minutes_or_off),
+        Flag(default=f"{_HOURS}h", metavar="DURATION", parse=parse_minutes_or_off),
     ]
     history_max_bytes: Annotated[
         int,
         "Size of that history, beyond which the oldest changes are dropped. 0: no history.",
-        Flag(default=f"{_MIB}Mi", metavar="SIZE", parse=_bytes),
+        Flag(default=f"{_MIB}Mi", metavar="SIZE", parse=_parse_byte_size),
     ]
 
     @property
@@ -45,7 +45,7 @@ class HistoryFlags:
         """Whether the history is on: neither its maximum age nor its maximum size is 0."""
         return bool(self.history_max_age and self.history_max_bytes)
 
-    def arguments(self) -> tuple[str, ...]:
+    def to_arguments(self) -> tuple[str, ...]:
         """Return these settings as command-line arguments for `wherry apiserver`."""
         return (
             f"--history-max-age={self.history_max_age}s",

@@ -16,7 +16,7 @@ ROOTS: Final = (NAMESPACES, BUILT_IN[kinds.NETWORK_CONFIG].storage_prefix, "/reg
 _ROWS: Final = {BUILT_IN[kind].storage_prefix: kind for kind in KINDS}
 
 
-class Place(NamedTuple):
+class KeyLocation(NamedTuple):
     """The resource and the namespace of the keys in one directory of the store."""
 
     prefix: str
@@ -25,26 +25,26 @@ class Place(NamedTuple):
     namespace: str
 
 
-def place_of(key: bytes) -> Place | None:
+def locate_key(key: bytes) -> KeyLocation | None:
     """Return the resource and namespace of a store key; None if the history does not record it."""
-    return _place(key[: key.rfind(b"/") + 1])
+    return _locate_directory(key[: key.rfind(b"/") + 1])
 
 
 @lru_cache(maxsize=8192)
-def _place(directory: bytes) -> Place | None:
+def _locate_directory(directory: bytes) -> KeyLocation | None:
     path = directory.decode(errors="replace")
     parent, _, last = path[:-1].rpartition("/")
     for prefix, namespace in ((path, ""), (f"{parent}/", last)):
         if kind := _ROWS.get(prefix):
             fits = kind.namespaced == bool(namespace) and kind != kinds.LEASE
-            return Place(prefix, kind.group, kind.plural, namespace) if fits else None
+            return KeyLocation(prefix, kind.group, kind.plural, namespace) if fits else None
     match path.split("/"):
         case ["", "registry", group, plural, *rest, ""] if "." in group and len(rest) < 2:
-            return Place(f"/registry/{group}/{plural}/", group, plural, "".join(rest))
+            return KeyLocation(f"/registry/{group}/{plural}/", group, plural, "".join(rest))
     return None
 
 
-def without_data(secret: bytes) -> bytes:
+def redact_secret(secret: bytes) -> bytes:
     """Return a stored Secret with its data values, and annotations that may copy them, emptied.
 
     Return b"" if the bytes are not a Secret.

@@ -32,18 +32,25 @@ from wherry.api.history import Change, Changes, ChangeType, Gap, Span
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import HEAD, Codec, Entry, with_revision
-from wherry.apiserver.history.block import DamagedError, Version, unpack
-from wherry.apiserver.history.database import FOUND, LATEST, DiskError, Row, State, Tables
+from wherry.apiserver.cache.storage import HEAD, CacheEntry, EntryCodec, with_revision
+from wherry.apiserver.history.block import HistoryCorruptError, Version, unpack_block
+from wherry.apiserver.history.database import (
+    FOUND,
+    LATEST,
+    ChangeRow,
+    DiskError,
+    HistoryTables,
+    RecorderState,
+)
 from wherry.apiserver.history.difference import changed_fields
-from wherry.apiserver.history.keys import Place, place_of
-from wherry.apiserver.history.recorder import Recorder
-from wherry.apiserver.registry.author import author_of
-from wherry.apiserver.registry.custom.selection import custom_terms, matches
+from wherry.apiserver.history.keys import KeyLocation, locate_key
+from wherry.apiserver.history.recorder import HistoryRecorder
+from wherry.apiserver.registry.author import decode_author
+from wherry.apiserver.registry.custom.selection import matches, parse_custom_field_selector
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import ApiRequest, ListOptions, Page
+from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.custom.rows import served_rows
+from wherry.kinds.custom.rows import served_resources
 from wherry.kinds.resource import Resource
 from wherry.store.kv import prefix_end
 
@@ -65,7 +72,7 @@ _DEFINITION: Final = BUILT_IN[kinds.CUSTOM_RESOURCE_DEFINITION]
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class HistoryWindow:
     """The time span and paging of a history request; times in microseconds, 0 is no bound."""
 
     since: int = 0
@@ -74,55 +81,55 @@ class Window:
     continue_token: str = ""
 
 
-class _Versions:
+class _VersionReader:
     """Reads the object versions of history rows, unpacking each block only once.
 
     It is used in the database's thread.
     """
 
-    def __init__(self, recorder: Recorder, tables: Tables) -> None:
+    def __init__(self, recorder: HistoryRecorder, tables: HistoryTables) -> None:
         self._encryption = recorder.encryption
         self._tables = tables
         self._blocks: dict[int, list[Version]] = {}
         self._bytes = 0
 
     @property
-    def full(self) -> bool:
+    def is_page_full(self) -> bool:
         return self._bytes >= _PAGE_BYTES
 
-    def __getitem__(self, row: Row) -> Version:
+    def __getitem__(self, row: ChangeRow) -> Version:
         if row.block not in self._blocks:
-            versions = unpack(self._encryption, self._tables.block(row.block))
+            versions = unpack_block(self._encryption, self._tables.read_block(row.block))
             self._blocks[row.block] = versions
             self._bytes += sum(len(value) for value, _ in versions)
         if not 0 <= row.slot < len(self._blocks[row.block]) or row.type & 3 == 3:
-            raise DamagedError(f"a row of {row.key} has no version")
+            raise HistoryCorruptError(f"a row of {row.key} has no version")
         return self._blocks[row.block][row.slot]
 
 
 @dataclass(frozen=True, slots=True)
-class _Step:
+class _RowWithVersions:
     """A history row with the object's version, and the previous value (b"" if none is visible)."""
 
-    row: Row
-    place: Place
+    row: ChangeRow
+    place: KeyLocation
     version: Version
     before: bytes
 
 
-class Past:
+class HistoryReader:
     """Reads the recorded history. Every method raises `StatusError`."""
 
-    def __init__(self, recorder: Recorder, registry: Registry) -> None:
+    def __init__(self, recorder: HistoryRecorder, registry: Registry) -> None:
         self.recorder = recorder
         self.registry = registry
 
-    async def span(self) -> Span:
+    async def recorded_span(self) -> Span:
         """Return the time span that the history covers, with its gaps and any recorder problem."""
-        state = await self.read(Tables.state)
+        state = await self.read_transaction(HistoryTables.load_state)
         if not state.since:
-            state = await self._recorded_until(_NEVER)
-        now, problem = self.recorder.now(), self.recorder.problem
+            state = await self._wait_until_recorded(_NEVER)
+        now, problem = self.recorder.now_microseconds(), self.recorder.problem
         if not problem and (state.interrupted or not state.since):
             problem = "the master is reading the current objects"
         until = (state.until or now) if problem else max(now, state.until)
@@ -131,29 +138,31 @@ class Past:
         since = (state.since or now) / 1e6
         return Span(since, until / 1e6, gaps, problem, max(now, until) / 1e6, trimmed)
 
-    async def at(self, time: int, *, former: bool = False) -> "Moment":
+    async def snapshot_at(self, time: int, *, former: bool = False) -> "HistorySnapshot":
         """Return a reader for the cluster's objects as of `time`, in Unix microseconds."""
-        now = self.recorder.now()
+        now = self.recorder.now_microseconds()
         if time > now + _AHEAD_US:
-            raise BadRequestError(f"{_shown(time)} is in the future: it is {_shown(now)}")
-        state = await self._recorded_until(time)
+            raise BadRequestError(
+                f"{_format_microseconds(time)} is in the future: it is {_format_microseconds(now)}"
+            )
+        state = await self._wait_until_recorded(time)
         if min(time, now) > state.until:
             why = self.recorder.problem or "the master is catching up"
-            so_far = f"ends at {_shown(state.until)}" if state.until else "is empty"
+            so_far = f"ends at {_format_microseconds(state.until)}" if state.until else "is empty"
             raise ServiceUnavailableError(f"the history {so_far}: {why}")
-        return Moment(self, min(time, state.until), former=former)
+        return HistorySnapshot(self, min(time, state.until), former=former)
 
-    async def deleted_resources(self, name: str) -> Sequence[Resource]:
+    async def resources_of_deleted_crd(self, name: str) -> Sequence[Resource]:
         """Return what the CustomResourceDefinition `name` served in its last recorded version."""
-        key = _DEFINITION.key("", name).decode()
+        key = _DEFINITION.storage_key("", name).decode()
 
-        def read(tables: Tables) -> bytes:
+        def read_last_version(tables: HistoryTables) -> bytes:
             row = tables.last_version(key)
-            return _Versions(self.recorder, tables)[row][0] if row else b"{}"
+            return _VersionReader(self.recorder, tables)[row][0] if row else b"{}"
 
-        await self._recorded_until(_NEVER)
+        await self._wait_until_recorded(_NEVER)
         try:
-            return served_rows(orjson.loads(await self.read(read)))
+            return served_resources(orjson.loads(await self.read_transaction(read_last_version)))
         except (
             ValueError,
             TypeError,
@@ -162,8 +171,8 @@ class Past:
         ):  # none, or written with etcdctl
             return ()
 
-    async def changes(
-        self, request: ApiRequest, window: Window, *, former: bool = False
+    async def object_changes(
+        self, request: ApiRequest, window: HistoryWindow, *, former: bool = False
     ) -> Changes:
         """Return a page of the recorded changes of the object that `request` names.
 
@@ -172,118 +181,124 @@ class Past:
         resource = request.resource
         stored = BUILT_IN[resource.stored_as] if resource.stored_as else resource
         check_recorded(stored)
-        key = stored.key(request.namespace, request.name).decode()
-        after, until, limit = await self._bounds(window)
-        uid = self.uid_of(request.namespace)
+        key = stored.storage_key(request.namespace, request.name).decode()
+        after, until, limit = await self._page_bounds(window)
+        uid = self.namespace_uid(request.namespace)
 
-        def read(tables: Tables) -> tuple[list[_Step], int]:
-            floor = 0 if former else floor_of(tables, request.namespace, uid)
-            rows = tables.of_key(key, max(after, floor), until, limit)
-            steps, end = self._steps(tables, rows, lambda _: floor)
+        def read_changes(tables: HistoryTables) -> tuple[list[_RowWithVersions], int]:
+            floor = 0 if former else earliest_visible_time(tables, request.namespace, uid)
+            rows = tables.changes_of_key(key, max(after, floor), until, limit)
+            steps, end = self._load_versions(tables, rows, lambda _: floor)
             return steps, end or (rows[-1].time if len(rows) == limit else 0)
 
-        steps, end = await self.read(read)
-        return await _page(steps, end, with_objects=True)
+        steps, end = await self.read_transaction(read_changes)
+        return await _build_changes_page(steps, end, with_objects=True)
 
     async def timeline(
-        self, namespace: str, window: Window, may_list: Callable[[Place], bool]
+        self, namespace: str, window: HistoryWindow, may_list: Callable[[KeyLocation], bool]
     ) -> Changes:
         """Return a page of the changes in `namespace` ("": all) that the user may see.
 
         `may_list` tells whether the user may list a resource in a namespace.
         """
-        after, until, limit = await self._bounds(window)
+        after, until, limit = await self._page_bounds(window)
         part = f"/{namespace}/" if namespace else "/"
-        uids: dict[Place, str | None] = {}  # of the allowed places; None: in every namespace
-        steps: list[_Step] = []
+        uids: dict[KeyLocation, str | None] = {}  # of the allowed places; None: in every namespace
+        steps: list[_RowWithVersions] = []
 
-        def scan(after: int, tables: Tables) -> list[Row]:
-            return tables.between(max(after, tables.state().since), until, part, limit)
+        def scan_rows(after: int, tables: HistoryTables) -> list[ChangeRow]:
+            return tables.changes_between(max(after, tables.load_state().since), until, part, limit)
 
-        def read(rows: list[Row], tables: Tables) -> tuple[list[_Step], int]:
+        def read_visible_rows(
+            rows: list[ChangeRow], tables: HistoryTables
+        ) -> tuple[list[_RowWithVersions], int]:
             floors = {
-                place: 0 if uid is None else floor_of(tables, place.namespace, uid)
+                place: 0 if uid is None else earliest_visible_time(tables, place.namespace, uid)
                 for place, uid in uids.items()
             }
-            state = tables.state()  # rows may have gone since the scan
-            kept = [row for row in rows if _begin(state, row) < row.time <= state.last]
-            return self._steps(tables, kept, floors.__getitem__)
+            state = tables.load_state()  # rows may have gone since the scan
+            kept = [row for row in rows if _history_start_time(state, row) < row.time <= state.last]
+            return self._load_versions(tables, kept, floors.__getitem__)
 
         for _ in range(_MAX_STEPS):
-            rows = await self.read(partial(scan, after))
-            for place in {place_of(row.key.encode()) for row in rows} - uids.keys():
+            rows = await self.read_transaction(partial(scan_rows, after))
+            for place in {locate_key(row.key.encode()) for row in rows} - uids.keys():
                 if place is None or namespace not in ("", place.namespace):
                     continue
                 if not namespace and may_list(place._replace(namespace="")):
                     uids[place] = None
                 elif may_list(place):
-                    uids[place] = self.uid_of(place.namespace)
+                    uids[place] = self.namespace_uid(place.namespace)
             after = rows[-1].time if len(rows) == limit else 0
-            if allowed := [row for row in rows if place_of(row.key.encode()) in uids]:
-                steps, end = await self.read(partial(read, allowed))
+            if allowed := [row for row in rows if locate_key(row.key.encode()) in uids]:
+                steps, end = await self.read_transaction(partial(read_visible_rows, allowed))
                 after = end or after
             if steps or not after:
                 break
-        return await _page(steps, after, with_objects=False)
+        return await _build_changes_page(steps, after, with_objects=False)
 
-    def _steps(
-        self, tables: Tables, rows: Sequence[Row], floor: Callable[[Place], int]
-    ) -> tuple[list[_Step], int]:
+    def _load_versions(
+        self, tables: HistoryTables, rows: Sequence[ChangeRow], floor: Callable[[KeyLocation], int]
+    ) -> tuple[list[_RowWithVersions], int]:
         """Return the `rows` from their namespace's `floor` time on, with their object versions.
 
         The second value is the time of the last row if the page's size limit was reached, else 0.
         """
-        versions, steps = _Versions(self.recorder, tables), []
-        ordered = sorted({*rows, *tables.before(rows)}, key=lambda row: (row.key, row.time))
+        versions, steps = _VersionReader(self.recorder, tables), []
+        ordered = sorted(
+            {*rows, *tables.preceding_changes(rows)}, key=lambda row: (row.key, row.time)
+        )
         earlier = {new: old for old, new in pairwise(ordered) if old.key == new.key}
         for row in rows:
-            place = place_of(row.key.encode())
+            place = locate_key(row.key.encode())
             if place is None or row.time < floor(place):
                 continue
             old = earlier.get(row)
             before = versions[old][0] if old and old.time >= floor(place) else b""
-            steps.append(_Step(row, place, versions[row], before))
-            if versions.full:
+            steps.append(_RowWithVersions(row, place, versions[row], before))
+            if versions.is_page_full:
                 return steps, row.time
         return steps, 0
 
-    async def _bounds(self, window: Window) -> tuple[int, int, int]:
+    async def _page_bounds(self, window: HistoryWindow) -> tuple[int, int, int]:
         """Return the start time, end time and row limit of a page of changes."""
         after = (
-            _parse_token(window.continue_token)[0] if window.continue_token else window.since - 1
+            _parse_continue_token(window.continue_token)[0]
+            if window.continue_token
+            else window.since - 1
         )
         until = window.until or _NEVER
-        await self._recorded_until(until)
+        await self._wait_until_recorded(until)
         return after, until, min(window.limit or _MAX_CHANGES, _MAX_CHANGES)
 
-    async def _recorded_until(self, time: int) -> State:
-        state = await self.read(Tables.state)
+    async def _wait_until_recorded(self, time: int) -> RecorderState:
+        state = await self.read_transaction(HistoryTables.load_state)
         if time > state.until:
             await self.recorder.catch_up(_TROUBLED_S if self.recorder.problem else _CATCH_UP_S)
-            state = await self.read(Tables.state)
+            state = await self.read_transaction(HistoryTables.load_state)
         return state
 
-    def uid_of(self, namespace: str) -> str:
+    def namespace_uid(self, namespace: str) -> str:
         """Return a namespace's current uid from the watch cache; "" if it does not exist."""
-        entry = self.registry.caches[_NAMESPACE].get(_NAMESPACE.key("", namespace))
+        entry = self.registry.caches[_NAMESPACE].get(_NAMESPACE.storage_key("", namespace))
         return entry.index.metadata.uid if entry else ""
 
-    async def read(self, work: Callable[[Tables], T]) -> T:
+    async def read_transaction(self, work: Callable[[HistoryTables], T]) -> T:
         """Run `work` in a read transaction of the history database; its errors become 503."""
         try:
             return await self.recorder.database.read(work)
-        except DamagedError as error:
-            self.recorder.report(error)
+        except HistoryCorruptError as error:
+            self.recorder.report_corruption(error)
             why = f"the history is damaged, and starts over: {error}"
             raise ServiceUnavailableError(why, retry_after_s=1) from error
         except DiskError as error:
             raise ServiceUnavailableError(f"cannot read the history: {error}") from error
 
 
-class Moment:
+class HistorySnapshot:
     """Serves `get` and `list` as of a past time, and is a clock that stands at that time."""
 
-    def __init__(self, past: Past, time: int, *, former: bool = False) -> None:
+    def __init__(self, past: HistoryReader, time: int, *, former: bool = False) -> None:
         self._past = past
         self._former = former
         self._time = time
@@ -295,95 +310,103 @@ class Moment:
 
     async def get(self, request: ApiRequest, _revision: str = "") -> bytes:
         check_recorded(request.resource)
-        key = request.key.decode()
+        key = request.store_key.decode()
         page = await self._list(request, ListOptions(), self._time, key, key + "\1")
         if not page.items:
             raise refusal.not_found(request.resource, request.name)
         return page.items[0]
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         """Return a page of the objects as they were at the past time.
 
         The page size is bounded even without a `limit`, and a page may be short although more
         follow.
         """
         check_recorded(request.resource)
-        prefix = request.resource.prefix(request.namespace)
+        prefix = request.resource.key_prefix(request.namespace)
         time, rest = (
-            _parse_token(options.continue_token) if options.continue_token else (_NEVER, "")
+            _parse_continue_token(options.continue_token)
+            if options.continue_token
+            else (_NEVER, "")
         )
         first, end = prefix.decode() + rest, prefix_end(prefix).decode()
         return await self._list(request, options, min(time, self._time), first, end)
 
     async def _list(
         self, request: ApiRequest, options: ListOptions, time: int, first: str, end: str
-    ) -> Page:
+    ) -> ListPage:
         resource, registry = request.resource, self._past.registry
-        codec = Codec(resource) if resource.custom else registry.caches[resource].codec
-        terms = custom_terms(resource, options.fields) if resource.custom else ()
+        codec = EntryCodec(resource) if resource.custom else registry.caches[resource].codec
+        terms = parse_custom_field_selector(resource, options.fields) if resource.custom else ()
         selection = Selection(codec, "", options.labels, "" if terms else options.fields)
         limit = min(options.limit or _MAX_OBJECTS, _MAX_OBJECTS)
-        prefix = resource.prefix(request.namespace).decode()
+        prefix = resource.key_prefix(request.namespace).decode()
         pinned, name = selection.trigger or ("", "")
         if pinned == "metadata.name" and (request.namespace or not resource.kind.namespaced):
             first, end = max(first, prefix + name), min(end, f"{prefix}{name}\1")
-        entries: list[Entry] = []
+        entries: list[CacheEntry] = []
         size = 0
         while first and len(entries) <= limit and size < _PAGE_BYTES:
-            found, first = await self._step(request, time, first, end)
+            found, first = await self._read_batch(request, time, first, end)
             for row, value in found:
                 with suppress(InternalError):  # written with etcdctl; the cache leaves it out too
-                    entry = codec.entry(row.key.encode(), value, row.revision)
-                    if resource.owns(entry.key) and selection.matches(entry):
+                    entry = codec.decode_entry(row.key.encode(), value, row.revision)
+                    if resource.owns_key(entry.key) and selection.matches(entry):
                         entries.append(entry)
                         size += len(value)
         more, entries = first or len(entries) > limit, entries[:limit]
         items = [entry.object for entry in entries]
         if resource.custom is not None:
-            items = await registry.converter.shown(resource.custom, items)
+            items = await registry.converter.to_served_version(resource.custom, items)
             items = [raw for raw in items if matches(terms, raw)] if terms else items
         # The token names only an object of this page: a role may allow no other name.
-        token = _token(time, entries[-1].key.decode()[len(prefix) :] + "\1") if more else ""
-        return Page(items, max((entry.revision for entry in entries), default=0), token)
+        token = (
+            _encode_continue_token(time, entries[-1].key.decode()[len(prefix) :] + "\1")
+            if more
+            else ""
+        )
+        return ListPage(items, max((entry.revision for entry in entries), default=0), token)
 
-    async def _step(
+    async def _read_batch(
         self, request: ApiRequest, time: int, first: str, end: str
-    ) -> tuple[Sequence[tuple[Row, bytes]], str]:
+    ) -> tuple[Sequence[tuple[ChangeRow, bytes]], str]:
         """Read one batch of the objects that existed at `time`, from the key `first` on.
 
         Return (row, value) pairs, and the key to continue with, which is "" at the end. A list
         of all namespaces lacks those whose history begins later, and gets a warning.
         """
         namespace = request.namespace
-        uid = self._past.uid_of(namespace)
+        uid = self._past.namespace_uid(namespace)
 
-        def read(tables: Tables) -> tuple[Sequence[tuple[Row, bytes]], str]:
-            state = tables.state()
-            _check_time(state, time, namespace)
-            floor = 0 if self._former else floor_of(tables, namespace, uid)
-            versions = _Versions(self._past.recorder, tables)
-            found: list[tuple[Row, bytes]] = []
-            rows = tables.at(time, first, end, _STEP_ROWS + 1, floor)
+        def read_rows(tables: HistoryTables) -> tuple[Sequence[tuple[ChangeRow, bytes]], str]:
+            state = tables.load_state()
+            _check_time_is_covered(state, time, namespace)
+            floor = 0 if self._former else earliest_visible_time(tables, namespace, uid)
+            versions = _VersionReader(self._past.recorder, tables)
+            found: list[tuple[ChangeRow, bytes]] = []
+            rows = tables.rows_at_time(time, first, end, _STEP_ROWS + 1, floor)
             late = sorted(name for name, since in state.trimmed.items() if since > time)
             if late and not namespace and request.resource.kind.namespaced:
-                request.advise(f"omitted, because their history begins later: {', '.join(late)}")
+                request.add_advisory_warning(
+                    f"omitted, because their history begins later: {', '.join(late)}"
+                )
             for index, row in enumerate(rows):
-                if index == _STEP_ROWS or versions.full:
+                if index == _STEP_ROWS or versions.is_page_full:
                     return found, row.key
-                if not state.trimmed or _begin(state, row) <= time:
+                if not state.trimmed or _history_start_time(state, row) <= time:
                     found.append((row, versions[row][0]))
             return found, ""
 
-        return await self._past.read(read)
+        return await self._past.read_transaction(read_rows)
 
 
 def check_recorded(resource: Resource) -> None:
     """Refuse a resource whose objects the history leaves out."""
-    if place_of(resource.prefix("any")) is None:
+    if locate_key(resource.key_prefix("any")) is None:
         raise MethodNotAllowedError(f"{resource.kind.qualified} are not recorded in the history")
 
 
-def floor_of(tables: Tables, namespace: str, uid: str) -> int:
+def earliest_visible_time(tables: HistoryTables, namespace: str, uid: str) -> int:
     """Return the earliest history time that a request in `namespace` may see, in microseconds.
 
     That is when the namespace was first recorded with `uid`, its current uid. A request across all
@@ -391,42 +414,46 @@ def floor_of(tables: Tables, namespace: str, uid: str) -> int:
     """
     if not namespace:
         return 0
-    recorded, time = tables.namespace(namespace)
+    recorded, time = tables.namespace_uid_and_start(namespace)
     return time if uid in ("", recorded) else _NEVER
 
 
-def _begin(state: State, row: Row) -> int:
+def _history_start_time(state: RecorderState, row: ChangeRow) -> int:
     """Return the time at which the history of a row's namespace begins."""
-    place = place_of(row.key.encode())
+    place = locate_key(row.key.encode())
     return state.trimmed.get(place.namespace if place else "", state.since)
 
 
-def _check_time(state: State, time: int, namespace: str) -> None:
+def _check_time_is_covered(state: RecorderState, time: int, namespace: str) -> None:
     if time < state.trimmed.get(namespace, 0):
         raise ExpiredError(
-            f"the history does not reach back to {_shown(time)}: that of namespace {namespace} "
-            f"begins at {_shown(state.trimmed[namespace])}, because it has the most changes; "
+            f"the history does not reach back to {_format_microseconds(time)}: that of namespace {namespace} "
+            f"begins at {_format_microseconds(state.trimmed[namespace])}, because it has the most changes; "
             "--history-max-bytes keeps more"
         )
     if time < state.since or not state.since:
-        begins = f"it begins at {_shown(state.since)}" if state.since else "it starts over"
-        raise ExpiredError(f"the history does not reach back to {_shown(time)}: {begins}")
+        begins = (
+            f"it begins at {_format_microseconds(state.since)}" if state.since else "it starts over"
+        )
+        raise ExpiredError(
+            f"the history does not reach back to {_format_microseconds(time)}: {begins}"
+        )
     for start, end, why in state.gaps:
         if start < time < end:
             raise ExpiredError(
-                f"the history has a gap from {_shown(start)} to {_shown(end)}: {why}"
+                f"the history has a gap from {_format_microseconds(start)} to {_format_microseconds(end)}: {why}"
             )
 
 
-def _shown(time: int) -> str:
+def _format_microseconds(time: int) -> str:
     return format_time(time / 1e6)
 
 
-def _token(time: int, key: str = "") -> str:
+def _encode_continue_token(time: int, key: str = "") -> str:
     return base64.urlsafe_b64encode(msgspec.json.encode((time, key))).decode().rstrip("=")
 
 
-def _parse_token(text: str) -> tuple[int, str]:
+def _parse_continue_token(text: str) -> tuple[int, str]:
     try:
         time, key = msgspec.json.decode(base64.urlsafe_b64decode(text + "=="), type=tuple[int, str])
     except (msgspec.DecodeError, ValueError) as error:
@@ -434,27 +461,29 @@ def _parse_token(text: str) -> tuple[int, str]:
     return min(max(time, 0), LATEST), key
 
 
-async def _page(steps: Iterable[_Step], end: int, *, with_objects: bool) -> Changes:
+async def _build_changes_page(
+    steps: Iterable[_RowWithVersions], end: int, *, with_objects: bool
+) -> Changes:
     items: list[Change] = []
     for index, step in enumerate(steps):
-        if change := _change(step, with_object=with_objects):
+        if change := _row_to_change(step, with_object=with_objects):
             items.append(change)
         if index % 20 == 19:
             await asyncio.sleep(0)
-    return Changes(items, _token(end) if end else "")
+    return Changes(items, _encode_continue_token(end) if end else "")
 
 
-def _change(step: _Step, *, with_object: bool) -> Change | None:
+def _row_to_change(step: _RowWithVersions, *, with_object: bool) -> Change | None:
     """Convert a history row to a `Change`; None if no visible version of the object is recorded."""
     row, (value, stamp) = step.row, step.version
-    shown = step.before if row.deleted else value
+    shown = step.before if row.is_deletion else value
     if not shown.startswith(HEAD):
         return None
-    author = author_of(stamp)
+    author = decode_author(stamp)
     try:
         obj: dict[str, Any] = orjson.loads(shown)
         owners = obj["metadata"].get("ownerReferences", ())
-        modified = step.before.startswith(HEAD) and not row.deleted
+        modified = step.before.startswith(HEAD) and not row.is_deletion
         return Change(
             _TYPES[row.type & 3],
             row.time / 1e6,

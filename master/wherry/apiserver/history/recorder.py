@@ -26,29 +26,36 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.api.times import format_time
-from wherry.apiserver.cache.storage import Index
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.cache.storage import IndexedFields
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.history.block import (
     BLOCK_BYTES,
-    DamagedError,
+    HistoryCorruptError,
     Version,
-    encrypt_again,
-    is_stale,
-    pack,
+    needs_reencryption,
+    pack_block,
+    reencrypt_block,
 )
 from wherry.apiserver.history.database import (
     FOUND,
-    Batch,
-    Database,
+    ChangeType,
     DiskError,
-    State,
-    Tables,
-    TooSmallError,
-    Type,
+    HistoryBatch,
+    HistoryDatabase,
+    HistoryTables,
+    HistoryTooSmallError,
+    RecorderState,
 )
 from wherry.apiserver.history.flags import HistoryFlags
-from wherry.apiserver.history.keys import NAMESPACES, ROOTS, SECRETS, Place, place_of, without_data
-from wherry.apiserver.registry.author import AUTHOR_KEY, by_server, stamped_at
+from wherry.apiserver.history.keys import (
+    NAMESPACES,
+    ROOTS,
+    SECRETS,
+    KeyLocation,
+    locate_key,
+    redact_secret,
+)
+from wherry.apiserver.registry.author import AUTHOR_KEY, parse_write_time, with_server_as_author
 from wherry.store.kv import (
     CompactedError,
     Event,
@@ -58,7 +65,7 @@ from wherry.store.kv import (
     Store,
     prefix_end,
 )
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 
 log = logging.getLogger(__name__)
 
@@ -77,11 +84,11 @@ _ALL: Final = b"\0"
 _COMPACTED: Final = "this master did not record, and the store has since been compacted or restored"
 _CLOCK: Final = "this master's clock was set back"
 _FOREIGN: Final = "the store was restored or replaced"
-_ADDED, _MODIFIED, _DELETED = map(int, Type)
-_decode_index = msgspec.json.Decoder(Index).decode
+_ADDED, _MODIFIED, _DELETED = map(int, ChangeType)
+_decode_index = msgspec.json.Decoder(IndexedFields).decode
 
 
-class _ClockError(Exception):
+class _ClockBehindError(Exception):
     """The clock is behind the history's recorded times, as after a boot before NTP answers."""
 
 
@@ -94,23 +101,23 @@ class _OpenBlock:
     versions: list[Version] = field(default_factory=list)
 
 
-class _Packer:
-    """Packs store changes into a `Batch` for the history; `last` is the latest change's time."""
+class _BatchBuilder:
+    """Packs store changes into a `HistoryBatch` for the history; `last` is the latest change's time."""
 
-    def __init__(self, encryption: Encryption, last: int) -> None:
+    def __init__(self, encryption: EncryptionPolicy, last: int) -> None:
         self._encryption = encryption
         self.last = last
         self.size_bytes = 0
-        self._batch = Batch()
-        self._open: dict[Place, _OpenBlock] = {}
+        self._batch = HistoryBatch()
+        self._open: dict[KeyLocation, _OpenBlock] = {}
 
     def add(self, kv: KeyValue, change: int, time: int, author: bytes = b"") -> None:
         """Add a change of `kv` to the batch, unless the history does not record its key."""
-        if (place := place_of(kv.key)) is None:
+        if (place := locate_key(kv.key)) is None:
             return
         resource, value, key = place.prefix, kv.value, kv.key.decode(errors="replace")
         if value and resource == SECRETS:
-            value = without_data(value)
+            value = redact_secret(value)
         self.last = time = max(time, self.last + 1)
         if value and resource == NAMESPACES:
             with suppress(msgspec.DecodeError, ValueError):
@@ -125,7 +132,7 @@ class _Packer:
         self.size_bytes += size
         block.size_bytes += size
         if block.size_bytes >= BLOCK_BYTES:
-            self._close(place)
+            self._close_block(place)
 
     def add_events(self, events: Iterable[Event], until: int, revision: int) -> None:
         """Add the store's watch events up to `revision`, each with its author and time.
@@ -139,26 +146,34 @@ class _Packer:
             if kv.mod_revision > revision:
                 return
             if kv.key == AUTHOR_KEY:
-                author, authored, time = kv.value, kv.mod_revision, min(stamped_at(kv.value), until)
+                author, authored, time = (
+                    kv.value,
+                    kv.mod_revision,
+                    min(parse_write_time(kv.value), until),
+                )
                 continue
             change = _DELETED if event.deleted else _ADDED if kv.version == 1 else _MODIFIED
             self.add(kv, change, time, author if kv.mod_revision == authored else b"")
             if change == _ADDED and kv.key.startswith(NAMESPACES.encode()):
-                author = by_server(author)  # the rest of this revision is the namespace's content
+                author = with_server_as_author(
+                    author
+                )  # the rest of this revision is the namespace's content
 
-    def take(self) -> Batch:
-        """Return the collected `Batch` with all its blocks packed, and start an empty one."""
+    def take_batch(self) -> HistoryBatch:
+        """Return the collected `HistoryBatch` with all its blocks packed, and start an empty one."""
         for place in [*self._open]:
-            self._close(place)
-        batch, self._batch, self.size_bytes = self._batch, Batch(), 0
+            self._close_block(place)
+        batch, self._batch, self.size_bytes = self._batch, HistoryBatch(), 0
         return batch
 
-    def _close(self, place: Place) -> None:
+    def _close_block(self, place: KeyLocation) -> None:
         block = self._open.pop(place)
-        self._batch.blocks.append(pack(self._encryption, block.id, place.prefix, block.versions))
+        self._batch.blocks.append(
+            pack_block(self._encryption, block.id, place.prefix, block.versions)
+        )
 
 
-class Recorder:
+class HistoryRecorder:
     """Copies the store's changes into the history database; database errors do not stop it.
 
     Attributes:
@@ -168,8 +183,8 @@ class Recorder:
     def __init__(
         self,
         store: Store,
-        database: Database,
-        encryption: Encryption,
+        database: HistoryDatabase,
+        encryption: EncryptionPolicy,
         flags: HistoryFlags,
         clock: Clock,
     ) -> None:
@@ -181,14 +196,14 @@ class Recorder:
         self._clock = clock
         self._damage = ""
         self._encrypted = False
-        self._in_file = State()
-        self._reached = State()  # ahead of the file by rounds that found nothing to record
+        self._in_file = RecorderState()
+        self._reached = RecorderState()  # ahead of the file by rounds that found nothing to record
         self._offset_s = 0.0  # of the date from the monotonic clock
         self._set_at = 0.0  # when that changed
         self._wanted = asyncio.Event()
         self._next_round = asyncio.Event()
 
-    def now(self) -> int:
+    def now_microseconds(self) -> int:
         """Return the current Unix time in microseconds."""
         return int(self._clock.now() * 1e6)
 
@@ -199,7 +214,7 @@ class Recorder:
             async with asyncio.timeout(timeout_s):
                 await self._next_round.wait()
 
-    def report(self, damage: DamagedError) -> None:
+    def report_corruption(self, damage: HistoryCorruptError) -> None:
         """Make the next round discard the history, because a read found the database damaged."""
         self._damage = str(damage)
         self._wanted.set()
@@ -234,21 +249,21 @@ class Recorder:
         """
         problem, fits = "", True
         try:
-            async with self.database.turn():
+            async with self.database.recorder_lock():
                 try:
-                    await self._round(asked=asked)
-                except DamagedError as error:
+                    await self._record_round(asked=asked)
+                except HistoryCorruptError as error:
                     log.warning("the history is discarded and starts over: %s", error)
                     self._damage = ""
-                    await self.database.discard()
-                    await self._round(asked=asked)
-        except TooSmallError:
+                    await self.database.delete_files()
+                    await self._record_round(asked=asked)
+        except HistoryTooSmallError:
             problem, fits = "the current objects alone exceed --history-max-bytes: raise it", False
             with suppress(DiskError):
-                await self.database.discard()
-        except (DiskError, DamagedError) as error:
+                await self.database.delete_files()
+        except (DiskError, HistoryCorruptError) as error:
             problem = f"{error}; recording resumes when the disk has room and works"
-        except _ClockError as error:
+        except _ClockBehindError as error:
             problem = str(error)
         except (WherryError, TimeoutError) as error:
             problem = f"cannot read the store: {str(error) or 'no answer'}"
@@ -259,18 +274,18 @@ class Recorder:
         self.problem = problem
         return fits
 
-    async def _round(self, *, asked: bool) -> None:
+    async def _record_round(self, *, asked: bool) -> None:
         if self._damage:
-            raise DamagedError(self._damage)
-        if (state := await self.database.read(Tables.state)) != self._in_file:
+            raise HistoryCorruptError(self._damage)
+        if (state := await self.database.read(HistoryTables.load_state)) != self._in_file:
             self._in_file = self._reached = state
         await self._check_clock()
         state = self._reached
-        await self._encrypt_again()
+        await self._reencrypt_blocks()
         if state.since and not state.interrupted:
             try:
-                if await self._author(state.revision) == state.author:
-                    return await self._follow(state, asked=asked)
+                if await self._read_author(state.revision) == state.author:
+                    return await self._record_from_watch(state, asked=asked)
                 reason = _FOREIGN
             except FutureRevisionError:
                 reason = _FOREIGN
@@ -280,9 +295,9 @@ class Recorder:
                 reason = "changes were encrypted with a key that is no longer configured"
             state = replace(self._reached, interrupted=reason, foreign=reason == _FOREIGN)
             log.warning("the history has a gap: %s", reason)
-        return await self._compare(state)
+        return await self._record_by_resync(state)
 
-    def _steady_s(self) -> float:
+    def _seconds_since_clock_jump(self) -> float:
         """Return the seconds since the wall clock last jumped."""
         monotonic = self._clock.monotonic()
         offset_s = self._clock.now() - monotonic
@@ -296,45 +311,56 @@ class Recorder:
         Rounds fail for an hour. If the clock stays behind, the recorded times were wrong, and the
         changes after the clock's time are dropped.
         """
-        steady_s, now, last = self._steady_s(), self.now(), self._reached.last
+        steady_s, now, last = (
+            self._seconds_since_clock_jump(),
+            self.now_microseconds(),
+            self._reached.last,
+        )
         if last <= now + _MINUTE_US:
             return
         if steady_s < _DOUBT_S:
-            raise _ClockError(
+            raise _ClockBehindError(
                 "this master's clock is before the last recorded change, "
                 f"{format_time(last / 1000000.0)}: set the clock, or the later changes are "
                 "dropped in an hour"
             )
         if not 0 < self._reached.since <= now:
-            raise DamagedError(_CLOCK)
-        cut = partial(Tables.cut, time=now, reason=_CLOCK)
+            raise HistoryCorruptError(_CLOCK)
+        cut = partial(HistoryTables.truncate_after, time=now, reason=_CLOCK)
         self._in_file = self._reached = await self.database.write(cut)
 
-    async def _encrypt_again(self) -> None:
+    async def _reencrypt_blocks(self) -> None:
         """Re-encrypt the history's blocks that use an old provider, once after a start."""
         if self._encrypted:
             return
-        change = partial(encrypt_again, self.encryption)
-        for resource, provider, _ in await self.database.read(Tables.providers):
-            stale = is_stale(self.encryption, resource, provider)
+        change = partial(reencrypt_block, self.encryption)
+        for resource, provider, _ in await self.database.read(
+            HistoryTables.block_counts_by_provider
+        ):
+            stale = needs_reencryption(self.encryption, resource, provider)
             while stale:
-                step = partial(Tables.rewrite, resource=resource, provider=provider, change=change)
+                step = partial(
+                    HistoryTables.rewrite_blocks,
+                    resource=resource,
+                    provider=provider,
+                    change=change,
+                )
                 stale = await self.database.write(step)
         self._encrypted = True
 
-    async def _author(self, revision: int) -> bytes:
+    async def _read_author(self, revision: int) -> bytes:
         found = await self._store.range(Range(AUTHOR_KEY, revision=revision))
         return found.kvs[0].value if found.kvs else b""
 
-    async def _current(self) -> tuple[int, bytes, int]:
+    async def _read_store_head(self) -> tuple[int, bytes, int]:
         """Return the store's revision, its `/wherry/author` value, and the time of the read."""
         found = await self._store.range(Range(AUTHOR_KEY))
-        return found.revision, found.kvs[0].value if found.kvs else b"", self.now()
+        return found.revision, found.kvs[0].value if found.kvs else b"", self.now_microseconds()
 
-    async def _follow(self, state: State, *, asked: bool) -> None:
+    async def _record_from_watch(self, state: RecorderState, *, asked: bool) -> None:
         """Watch the store from `state.revision` to its current revision, recording the changes."""
-        revision, author, now = await self._current()
-        packer = _Packer(self.encryption, state.last)
+        revision, author, now = await self._read_store_head()
+        packer = _BatchBuilder(self.encryption, state.last)
         if revision > state.revision:
             loop = asyncio.get_running_loop()
             watch = self._store.watch(_ALL, _ALL, revision=state.revision)
@@ -344,49 +370,51 @@ class Recorder:
                     if batch.revision >= revision:
                         break
                     if packer.size_bytes >= _STEP_BYTES:
-                        so_far = await self._author(batch.revision)
+                        so_far = await self._read_author(batch.revision)
                         state = replace(state, until=packer.last, author=so_far)
-                        state = await self._append(packer, replace(state, revision=batch.revision))
+                        state = await self._append_batch(
+                            packer, replace(state, revision=batch.revision)
+                        )
                     if batch.events:
                         patience.reschedule(loop.time() + _SILENT_S)
                     await asyncio.sleep(0)
         last = packer.last = max(packer.last, now)
         state = replace(state, until=last, last=last, revision=revision, author=author)
         if packer.size_bytes or asked or last > self._in_file.until + _MINUTE_US:
-            await self._append(packer, state)
+            await self._append_batch(packer, state)
         else:  # only Leases were renewed, which is not worth a sync of an SD card
             self._reached = state
 
-    async def _compare(self, state: State) -> None:
+    async def _record_by_resync(self, state: RecorderState) -> None:
         """Record how the store's objects differ from their last recorded versions; end the gap."""
-        revision, author, now = await self._current()
+        revision, author, now = await self._read_store_head()
         if not state.since and state.last:  # half of a first comparison
-            await self.database.discard()
-            state = self._in_file = State()
-        packer = _Packer(self.encryption, max(state.last, now))
+            await self.database.delete_files()
+            state = self._in_file = RecorderState()
+        packer = _BatchBuilder(self.encryption, max(state.last, now))
         for root in ROOTS:
             first, end = root, prefix_end(root.encode()).decode()
-            async for page in pages(self._store.range, root.encode(), end.encode(), revision):
+            async for page in iter_pages(self._store.range, root.encode(), end.encode(), revision):
                 upto = page.kvs[-1].key.decode(errors="replace") + "\1" if page.more else end
-                await self._compare_page(packer, page.kvs, first, upto, foreign=state.foreign)
+                await self._resync_page(packer, page.kvs, first, upto, foreign=state.foreign)
                 first = upto
                 if packer.size_bytes >= _STEP_BYTES // 4:
-                    state = await self._append(packer, state)
+                    state = await self._append_batch(packer, state)
             if root == NAMESPACES:  # the last root has them again
-                state = await self._append(packer, state)
+                state = await self._append_batch(packer, state)
         gaps = (*state.gaps, (state.until, packer.last, state.interrupted)) if state.since else ()
         if len(gaps) > _MAX_GAPS:
             gaps = ((gaps[0][0], *gaps[1][1:]), *gaps[2:])
         since = state.since or packer.last
-        whole = State(
+        whole = RecorderState(
             since, packer.last, packer.last, revision, author, gaps, trimmed=state.trimmed
         )
-        await self._append(packer, whole)
+        await self._append_batch(packer, whole)
 
-    async def _compare_page(
-        self, packer: _Packer, kvs: Sequence[KeyValue], first: str, end: str, *, foreign: bool
+    async def _resync_page(
+        self, packer: _BatchBuilder, kvs: Sequence[KeyValue], first: str, end: str, *, foreign: bool
     ) -> None:
-        rows = await self.database.read(lambda tables: tables.at(packer.last, first, end))
+        rows = await self.database.read(lambda tables: tables.rows_at_time(packer.last, first, end))
         living = {row.key: row.revision for row in rows}
         for kv in kvs:
             known = living.pop(kv.key.decode(errors="replace"), None)
@@ -395,18 +423,18 @@ class Recorder:
         for key, last_revision in living.items():
             packer.add(KeyValue(key.encode(), b"", 0, last_revision, 0), FOUND | _DELETED, 0)
 
-    async def _append(self, packer: _Packer, state: State) -> State:
-        batch, after = packer.take(), replace(state, last=packer.last)
+    async def _append_batch(self, packer: _BatchBuilder, state: RecorderState) -> RecorderState:
+        batch, after = packer.take_batch(), replace(state, last=packer.last)
         age_s, oldest = self._flags.history_max_age, 0
-        if self._steady_s() >= min(age_s, _DOUBT_S):
-            oldest = self.now() - age_s * 1_000_000
+        if self._seconds_since_clock_jump() >= min(age_s, _DOUBT_S):
+            oldest = self.now_microseconds() - age_s * 1_000_000
             oldest -= oldest % (age_s * 2000)  # drop in 500 steps, not in every round
 
-        def append(tables: Tables) -> State:
-            if tables.state() != self._in_file:
-                raise DamagedError("the file was deleted")
+        def append(tables: HistoryTables) -> RecorderState:
+            if tables.load_state() != self._in_file:
+                raise HistoryCorruptError("the file was deleted")
             most_bytes = self._flags.history_max_bytes
-            return tables.append(batch, after, oldest=oldest, most_bytes=most_bytes)
+            return tables.append_batch(batch, after, oldest=oldest, most_bytes=most_bytes)
 
         self._in_file = self._reached = await self.database.write(append)
         return self._in_file

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from wherry.apiserver.history.keys import place_of
+from wherry.apiserver.history.keys import locate_key
 
 _LARGE: Final = 8
 """A namespace is large if it has more than this part of the history: an eighth."""
@@ -18,7 +18,7 @@ _STEP: Final = 16
 """One step frees this part of the history, or all of the namespace's changes."""
 
 
-class Extent(NamedTuple):
+class BlockExtent(NamedTuple):
     """A block of the history: the time of its last change, one of its keys, and its size."""
 
     time: int
@@ -26,7 +26,7 @@ class Extent(NamedTuple):
     size_bytes: int
 
 
-class Trim(NamedTuple):
+class NamespaceTrim(NamedTuple):
     """The changes to drop: those up to `horizon` in the store's `directories` of a namespace."""
 
     namespace: str
@@ -34,14 +34,16 @@ class Trim(NamedTuple):
     horizon: int
 
 
-def choose(extents: Iterable[Extent], trimmed: Mapping[str, int], most_bytes: int) -> Trim | None:
+def choose_namespace_to_trim(
+    extents: Iterable[BlockExtent], trimmed: Mapping[str, int], most_bytes: int
+) -> NamespaceTrim | None:
     """Return the largest namespace's oldest changes; None if no namespace is large.
 
     What is older than a namespace's time in `trimmed` is its current objects, which must stay.
     """
-    by_namespace: dict[str, list[Extent]] = defaultdict(list)
+    by_namespace: dict[str, list[BlockExtent]] = defaultdict(list)
     for extent in sorted(extents):
-        place = place_of(extent.key.encode())
+        place = locate_key(extent.key.encode())
         if place and place.namespace and extent.time > trimmed.get(place.namespace, 0):
             by_namespace[place.namespace].append(extent)
     sizes = {name: sum(each.size_bytes for each in own) for name, own in by_namespace.items()}
@@ -52,4 +54,4 @@ def choose(extents: Iterable[Extent], trimmed: Mapping[str, int], most_bytes: in
     freed = accumulate(each.size_bytes for each in own)
     horizon = next(e.time for e, size in zip(own, freed, strict=True) if size * _STEP >= most_bytes)
     directories = sorted({each.key[: each.key.rfind("/") + 1] for each in own})
-    return Trim(largest, directories, horizon)
+    return NamespaceTrim(largest, directories, horizon)

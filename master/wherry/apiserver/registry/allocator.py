@@ -31,17 +31,17 @@ import msgspec
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError
 from wherry.api.families import IpNetwork, family_of
-from wherry.api.objects.service_cidr import ServiceCIDR, offers
+from wherry.api.objects.service_cidr import ServiceCIDR, is_allocatable_ip
 from wherry.apiserver import refusal
-from wherry.apiserver.plan import Guard, Lost
-from wherry.apiserver.registry.read import Reader
+from wherry.apiserver.plan import Lost, TxnGuard
+from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.verbs import ListOptions
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
-from wherry.kinds.service import is_checked, repeated_node_ports
-from wherry.kinds.service_address import fit_families
-from wherry.store.kv import Compare, DeleteRange, Event, KeyValue, Op, Put, Target
+from wherry.kinds.service import check_duplicate_node_ports, needs_health_check_node_port
+from wherry.kinds.service_address import fit_ip_families
+from wherry.store.kv import Compare, CompareTarget, DeleteRange, Event, KeyValue, Op, Put
 
 IP_PREFIX = b"/registry/ranges/serviceips/"
 PORT_PREFIX = b"/registry/ranges/servicenodeports/"
@@ -49,7 +49,7 @@ _GUESSES = 64
 _TAKEN = "provided port is already allocated"
 
 
-class Taken:
+class AllocatedSet:
     """The allocated cluster IPs or node ports: the store's keys below one prefix.
 
     The feed keeps the set up to date, as a `Follower`.
@@ -77,7 +77,7 @@ class Taken:
         """Replace the set of allocated IPs or ports by the keys in `kvs`."""
         self._names = {kv.key[len(self._prefix) :].decode() for kv in kvs}
 
-    def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
         """Add and remove allocated IPs or ports according to the store's watch events."""
         for event in events:
             name = event.kv.key[len(self._prefix) :].decode()
@@ -88,10 +88,10 @@ class Taken:
 
 
 @dataclass(slots=True)
-class Allocation:
+class ServiceAllocation:
     """The guards and writes that claim or release a Service's IPs and ports in its transaction."""
 
-    guards: list[Guard] = field(default_factory=list)
+    guards: list[TxnGuard] = field(default_factory=list)
     ops: list[Op] = field(default_factory=list)
 
 
@@ -128,12 +128,12 @@ class ServiceAllocator:
         self._node_ports = node_ports
         self._reserved = frozenset(reserved)
         self._rng = rng
-        self.ips = Taken(IP_PREFIX)
-        self.ports = Taken(PORT_PREFIX)
+        self.ips = AllocatedSet(IP_PREFIX)
+        self.ports = AllocatedSet(PORT_PREFIX)
 
     def allocate(
         self, new: Object, old: Object | None, further: Sequence[ServiceCIDR] | None = None
-    ) -> Allocation:
+    ) -> ServiceAllocation:
         """Fill in the Service `new`'s missing cluster IPs and node ports.
 
         Return the guards and writes that claim its new values, and release those that only `old`
@@ -144,41 +144,43 @@ class ServiceAllocator:
             InternalError: nothing is free, or the port of a health check is taken.
             _NeedsServiceCIDRsError: call again with the usable ServiceCIDRs in `further`.
         """
-        allocation = Allocation()
-        had_ips, had_ports = held(old)
+        allocation = ServiceAllocation()
+        had_ips, had_ports = allocated_ips_and_ports(old)
         was = old["spec"] if old is not None else {}
         spec = new["spec"]
         if spec.get("type") != "ExternalName":
-            self._cluster_ips(new, had_ips, further, allocation)
+            self._allocate_cluster_ips(new, had_ips, further, allocation)
         if spec.get("type") in ("NodePort", "LoadBalancer"):
-            self._ports(new, old, allocation)
-        if is_checked(spec) and not (is_checked(was) and was.get("healthCheckNodePort")):
-            self._health_check(new, allocation)
-        has_ips, has_ports = held(new)
+            self._allocate_node_ports(new, old, allocation)
+        if needs_health_check_node_port(spec) and not (
+            needs_health_check_node_port(was) and was.get("healthCheckNodePort")
+        ):
+            self._allocate_health_check_port(new, allocation)
+        has_ips, has_ports = allocated_ips_and_ports(new)
         self._release(had_ips - has_ips, had_ports - has_ports, allocation)
         return allocation
 
     def release(self, old: Object) -> list[Op]:
         """Return the writes that free a Service's addresses and ports."""
-        allocation = Allocation()
-        self._release(*held(old), allocation)
+        allocation = ServiceAllocation()
+        self._release(*allocated_ips_and_ports(old), allocation)
         return allocation.ops
 
-    def _release(self, ips: set[str], ports: set[int], allocation: Allocation) -> None:
+    def _release(self, ips: set[str], ports: set[int], allocation: ServiceAllocation) -> None:
         allocation.ops += [DeleteRange(IP_PREFIX + ip.encode()) for ip in sorted(ips)]
         allocation.ops += [DeleteRange(b"%b%d" % (PORT_PREFIX, port)) for port in sorted(ports)]
 
     # -- addresses --------------------------------------------------------------------------
 
-    def _cluster_ips(
+    def _allocate_cluster_ips(
         self,
         new: Object,
         had: set[str],
         further: Sequence[ServiceCIDR] | None,
-        allocation: Allocation,
+        allocation: ServiceAllocation,
     ) -> None:
         spec = new["spec"]
-        if causes := fit_families(spec, self._networks):
+        if causes := fit_ip_families(spec, self._networks):
             raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
         if spec.get("clusterIP") == "None":
             return
@@ -187,53 +189,57 @@ class ServiceAllocator:
             if asked in had:
                 addresses.append(asked)
                 continue
-            address = self._pick(self._networks[family], asked) or self._pick_further(
-                further, family, asked, allocation
-            )
+            address = self._pick_ip(
+                self._networks[family], asked
+            ) or self._pick_ip_from_service_cidrs(further, family, asked, allocation)
             if not address and asked:
-                raise self._no_ip(
+                raise self._ip_allocation_error(
                     new, asked, "the provided network does not match the current range"
                 )
             if not address:
-                raise _full(f'serviceIP for Service "{new["metadata"]["name"]}"')
+                raise _range_full_error(f'serviceIP for Service "{new["metadata"]["name"]}"')
             addresses.append(address)
-            taken = partial(self._no_ip, new, asked, "provided IP is already allocated")
-            self._claim(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
+            taken = partial(
+                self._ip_allocation_error, new, asked, "provided IP is already allocated"
+            )
+            self._claim_key(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
         spec["clusterIP"], spec["clusterIPs"] = addresses[0], addresses
 
-    def _no_ip(self, new: Object, asked: str, why: str) -> StatusError:
+    def _ip_allocation_error(self, new: Object, asked: str, why: str) -> StatusError:
         detail = f"failed to allocate IP {asked}: {why}"
-        return self._invalid(
+        return self._invalid_service_error(
             new, fields.invalid("spec.clusterIPs", new["spec"]["clusterIPs"], detail)
         )
 
-    def _pick_further(
+    def _pick_ip_from_service_cidrs(
         self,
         further: Sequence[ServiceCIDR] | None,
         family: str,
         asked: str | None,
-        allocation: Allocation,
+        allocation: ServiceAllocation,
     ) -> str:
         """Return a cluster IP from the first ServiceCIDR in `further` that has one, else ""."""
         if further is None:
             raise _NeedsServiceCIDRsError
         for cidr in further:
             for network in cidr.networks:
-                if family_of(str(network)) == family and (address := self._pick(network, asked)):
-                    key = BUILT_IN[kinds.SERVICE_CIDR].key("", cidr.metadata.name)
+                if family_of(str(network)) == family and (address := self._pick_ip(network, asked)):
+                    key = BUILT_IN[kinds.SERVICE_CIDR].storage_key("", cidr.metadata.name)
                     revision = int(cidr.metadata.resource_version)
-                    allocation.guards.append(Guard(Compare(key, Target.MOD, "=", revision)))
+                    allocation.guards.append(
+                        TxnGuard(Compare(key, CompareTarget.MOD, "=", revision))
+                    )
                     return address
         return ""
 
-    def _pick(self, network: IpNetwork, asked: str | None) -> str:
+    def _pick_ip(self, network: IpNetwork, asked: str | None) -> str:
         """Return the IP `asked` if it is in `network`, or a free IP if none is asked; else ""."""
         if asked:
-            return asked if offers(network, asked) else ""
+            return asked if is_allocatable_ip(network, asked) else ""
         end = network.num_addresses - 1
         if end < 2:
             return ""
-        first = 1 + band(end - 1, least=16, part=16, most=256)
+        first = 1 + static_band_size(end - 1, least=16, part=16, most=256)
         for _ in range(_GUESSES):
             address = str(network[self._rng.randrange(first, end)])
             if self._is_free(address):
@@ -251,18 +257,20 @@ class ServiceAllocator:
 
     # -- node ports -------------------------------------------------------------------------
 
-    def _ports(self, new: Object, old: Object | None, allocation: Allocation) -> None:
+    def _allocate_node_ports(
+        self, new: Object, old: Object | None, allocation: ServiceAllocation
+    ) -> None:
         """Allocate the `nodePort`s of a Service; in a new one, equal `port`s share a node port.
 
         Source: service REST storage, `initNodePorts` and `updateNodePorts`.
         """
-        spec, had = new["spec"], _numbers(old["spec"] if old is not None else {})
+        spec, had = new["spec"], _node_port_numbers(old["spec"] if old is not None else {})
         given = [port for port in spec.get("ports", ()) if port.get("nodePort")]
         shared = {port["port"]: port["nodePort"] for port in reversed(given) if old is None}
         balanced = spec.get("type") == "LoadBalancer"
         wanted = not balanced or spec.get("allocateLoadBalancerNodePorts", True)
         claimed: set[int] = set()
-        mine = _numbers(spec) | {spec.get("healthCheckNodePort", 0)}
+        mine = _node_port_numbers(spec) | {spec.get("healthCheckNodePort", 0)}
         for index, port in enumerate(spec.get("ports", ())):
             if not (port.get("nodePort") or wanted):
                 continue
@@ -272,23 +280,25 @@ class ServiceAllocator:
             lost: Lost | None = None
             if asked:
                 self._check_port(new, index, asked)
-                lost = partial(self._port_taken, new, index, asked)
+                lost = partial(self._port_taken_error, new, index, asked)
             else:
-                asked = self._free_port(mine, "nodePort")
+                asked = self._pick_free_port(mine, "nodePort")
                 mine.add(asked)
             port["nodePort"] = asked
             if old is None:
                 shared.setdefault(port["port"], asked)
             claimed.add(asked)
-            self._claim(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
-        if causes := repeated_node_ports(spec):
+            self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
+        if causes := check_duplicate_node_ports(spec):
             raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
 
     def _check_port(self, new: Object, index: int, asked: int) -> None:
-        if why := self._outside(asked):
-            raise self._invalid(new, fields.invalid(f"spec.ports[{index}].nodePort", asked, why))
+        if why := self._why_port_out_of_range(asked):
+            raise self._invalid_service_error(
+                new, fields.invalid(f"spec.ports[{index}].nodePort", asked, why)
+            )
 
-    def _outside(self, port: int) -> str:
+    def _why_port_out_of_range(self, port: int) -> str:
         first, last = self._node_ports
         if first <= port <= last:
             return ""
@@ -296,10 +306,12 @@ class ServiceAllocator:
             f"provided port is not in the valid range. The range of valid ports is {first}-{last}"
         )
 
-    def _port_taken(self, new: Object, index: int, asked: int) -> StatusError:
-        return self._invalid(new, fields.invalid(f"spec.ports[{index}].nodePort", asked, _TAKEN))
+    def _port_taken_error(self, new: Object, index: int, asked: int) -> StatusError:
+        return self._invalid_service_error(
+            new, fields.invalid(f"spec.ports[{index}].nodePort", asked, _TAKEN)
+        )
 
-    def _health_check(self, new: Object, allocation: Allocation) -> None:
+    def _allocate_health_check_port(self, new: Object, allocation: ServiceAllocation) -> None:
         """Allocate the `healthCheckNodePort`, where nodes tell whether they have an endpoint.
 
         The port must differ from the Service's own node ports, including those that this write
@@ -311,41 +323,45 @@ class ServiceAllocator:
         asked = spec.get("healthCheckNodePort", 0)
         lost: Lost | None = None
         if asked:
-            why = self._outside(asked) or (_TAKEN if asked in _numbers(spec) else "")
+            why = self._why_port_out_of_range(asked) or (
+                _TAKEN if asked in _node_port_numbers(spec) else ""
+            )
             if why:
-                raise _no_health_check(asked, why)
-            lost = partial(_no_health_check, asked, _TAKEN)
+                raise _health_check_port_error(asked, why)
+            lost = partial(_health_check_port_error, asked, _TAKEN)
         else:
-            asked = self._free_port(_numbers(spec), "HealthCheck NodePort 0")
+            asked = self._pick_free_port(_node_port_numbers(spec), "HealthCheck NodePort 0")
             spec["healthCheckNodePort"] = asked
-        self._claim(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
+        self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
 
-    def _free_port(self, mine: set[int], what: str) -> int:
+    def _pick_free_port(self, mine: set[int], what: str) -> int:
         first, last = self._node_ports
         free = [p for p in range(first, last + 1) if str(p) not in self.ports and p not in mine]
         if not free:
-            raise _full(what)
-        chosen = first + band(last + 1 - first, least=16, part=32, most=128)
+            raise _range_full_error(what)
+        chosen = first + static_band_size(last + 1 - first, least=16, part=32, most=128)
         return self._rng.choice([p for p in free if p >= chosen] or free)
 
     # -- both -------------------------------------------------------------------------------
 
-    def _claim(self, new: Object, key: bytes, lost: Lost | None, allocation: Allocation) -> None:
+    def _claim_key(
+        self, new: Object, key: bytes, lost: Lost | None, allocation: ServiceAllocation
+    ) -> None:
         meta = new["metadata"]
         owner = f"{meta.get('namespace', '')}/{meta['name']}".encode()
-        allocation.guards.append(Guard(Compare(key, Target.CREATE, "=", 0), lost))
+        allocation.guards.append(TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), lost))
         allocation.ops.append(Put(key, owner))
 
-    def _invalid(self, new: Object, cause: Cause) -> StatusError:
+    def _invalid_service_error(self, new: Object, cause: Cause) -> StatusError:
         return refusal.invalid(self._resource, new["metadata"]["name"], [cause])
 
 
-def band(size: int, *, least: int, part: int, most: int) -> int:
+def static_band_size(size: int, *, least: int, part: int, most: int) -> int:
     """Return the size of a range's lower band, for static assignment; 0 if the range is small."""
     return 0 if size <= least else min(max(least, size // part), most)
 
 
-def held(service: Object | None) -> tuple[set[str], set[int]]:
+def allocated_ips_and_ports(service: Object | None) -> tuple[set[str], set[int]]:
     """Return the addresses and node ports that a stored Service holds."""
     if service is None:
         return set(), set()
@@ -354,38 +370,40 @@ def held(service: Object | None) -> tuple[set[str], set[int]]:
     if spec.get("type") == "ExternalName":
         ips = set()
     checked = spec.get("healthCheckNodePort", 0)
-    return ips, _numbers(spec) | ({checked} if checked else set())
+    return ips, _node_port_numbers(spec) | ({checked} if checked else set())
 
 
-def _numbers(spec: Object) -> set[int]:
+def _node_port_numbers(spec: Object) -> set[int]:
     """Return the node ports of a Service's ports."""
     return {p["nodePort"] for p in spec.get("ports", ()) if p.get("nodePort")}
 
 
-def _no_health_check(port: int, why: str) -> StatusError:
-    return refusal.internal(f"failed to allocate requested HealthCheck NodePort {port}: {why}")
+def _health_check_port_error(port: int, why: str) -> StatusError:
+    return refusal.internal_error(
+        f"failed to allocate requested HealthCheck NodePort {port}: {why}"
+    )
 
 
-def _full(what: str) -> StatusError:
-    return refusal.internal(f"failed to allocate a {what}: range is full")
+def _range_full_error(what: str) -> StatusError:
+    return refusal.internal_error(f"failed to allocate a {what}: range is full")
 
 
 class ServiceAddresses:
     """Allocates and frees cluster IPs and node ports for Services; does nothing for other kinds."""
 
-    def __init__(self, allocator: ServiceAllocator, reader: Reader) -> None:
+    def __init__(self, allocator: ServiceAllocator, reader: RegistryReader) -> None:
         self._allocator = allocator
         self._reader = reader
 
     async def allocate(
         self, resource: Resource, new: Object, old: Object | None, *, again: bool
-    ) -> Allocation:
+    ) -> ServiceAllocation:
         """Allocate the cluster IPs and node ports of `new` in place, if it is a Service.
 
         With `again`, after a failed transaction, the caches catch up with the store first.
         """
         if resource.kind != kinds.SERVICE:
-            return Allocation()
+            return ServiceAllocation()
         if again:
             await self._reader.catch_up_to_now()
         try:
@@ -396,11 +414,11 @@ class ServiceAddresses:
         further = [cidr for cidr in cidrs if cidr.usable and not cidr.is_default]
         return self._allocator.allocate(new, old, further)
 
-    def freed(self, resource: Resource, old: Object) -> Sequence[Op]:
+    def release_ops(self, resource: Resource, old: Object) -> Sequence[Op]:
         """Return the writes that free a deleted Service's IPs and ports; () for other kinds."""
         return self._allocator.release(old) if resource.kind == kinds.SERVICE else ()
 
 
-def first_address(cidr: str) -> str:
+def kubernetes_service_ip(cidr: str) -> str:
     """Return the first usable address of the Service range: Service default/kubernetes has it."""
     return str(ipaddress.ip_network(cidr.partition(",")[0])[1])

@@ -21,7 +21,7 @@ _ITSELF: Final = "system:apiserver"
 _LONGEST: Final = 253
 
 
-class Author(msgspec.Struct, frozen=True, array_like=True):
+class WriteAuthor(msgspec.Struct, frozen=True, array_like=True):
     """The author of a write: user, impersonated user, field manager and subresource."""
 
     user: str = ""
@@ -30,28 +30,30 @@ class Author(msgspec.Struct, frozen=True, array_like=True):
     subresource: str = ""
 
 
-def stamp(request: ApiRequest, now: float) -> Put:
+def author_put_op(request: ApiRequest, now: float) -> Put:
     """Return the store Put that records a write's time and user under `/wherry/author`."""
     acts_as = request.user
     name = _ITSELF if acts_as is ANONYMOUS and not request.authenticated else acts_as.name
-    who = _encoded(request.authenticated or name, name, request.field_manager, request.subresource)
+    who = _encode_author(
+        request.authenticated or name, name, request.field_manager, request.subresource
+    )
     return Put(AUTHOR_KEY, b"%d %b" % (now * 1e6, who))
 
 
 @lru_cache(maxsize=256)
-def _encoded(user: str, acts_as: str, manager: str, subresource: str) -> bytes:
+def _encode_author(user: str, acts_as: str, manager: str, subresource: str) -> bytes:
     texts = (user, "" if acts_as == user else acts_as, manager, subresource)
     return msgspec.json.encode(
         [text[:_LONGEST].encode(errors="replace").decode() for text in texts]
     )
 
 
-def by_server(value: bytes) -> bytes:
+def with_server_as_author(value: bytes) -> bytes:
     """Return a `/wherry/author` value with the time of `value`, and system:apiserver as user."""
-    return b"%d %b" % (stamped_at(value), _encoded(_ITSELF, _ITSELF, "", ""))
+    return b"%d %b" % (parse_write_time(value), _encode_author(_ITSELF, _ITSELF, "", ""))
 
 
-def stamped_at(value: bytes) -> int:
+def parse_write_time(value: bytes) -> int:
     """Return the time in a `/wherry/author` value, in microseconds; 0 if it has none."""
     try:
         return int(value[: value.index(b" ")])
@@ -59,9 +61,9 @@ def stamped_at(value: bytes) -> int:
         return 0
 
 
-def author_of(value: bytes) -> Author:
-    """Decode a `/wherry/author` value; return an empty `Author` if it is malformed."""
+def decode_author(value: bytes) -> WriteAuthor:
+    """Decode a `/wherry/author` value; return an empty `WriteAuthor` if it is malformed."""
     try:
-        return msgspec.json.decode(value.partition(b" ")[2], type=Author)
+        return msgspec.json.decode(value.partition(b" ")[2], type=WriteAuthor)
     except (msgspec.DecodeError, ValueError):
-        return Author()
+        return WriteAuthor()

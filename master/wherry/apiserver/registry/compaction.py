@@ -15,6 +15,7 @@ from wherry.api.errors import InsufficientStorageError, UnavailableError
 from wherry.store.kv import (
     CompactedError,
     Compare,
+    CompareTarget,
     Event,
     FutureRevisionError,
     KeyValue,
@@ -22,7 +23,6 @@ from wherry.store.kv import (
     Range,
     RangeResult,
     Store,
-    Target,
 )
 from wherry.store.quota.space import ESSENTIAL
 
@@ -30,7 +30,7 @@ _LOG = logging.getLogger(__name__)
 _KEY = b"compact_rev_key"
 
 
-class Compacted:
+class CompactedRevision:
     """Follows `compact_rev_key`, which holds the revision up to which the store is compacted.
 
     The watch caches may still have older revisions, but must not serve them: a paginated list at a
@@ -46,12 +46,12 @@ class Compacted:
         return key == _KEY
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002  # as `Follower`
-        self._read(kvs)
+        self._update_revision(kvs)
 
-    def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `Follower`
-        self._read(event.kv for event in events if not event.deleted)
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `Follower`
+        self._update_revision(event.kv for event in events if not event.deleted)
 
-    def _read(self, kvs: Iterable[KeyValue]) -> None:
+    def _update_revision(self, kvs: Iterable[KeyValue]) -> None:
         for kv in kvs:
             if kv.value.isdigit():  # else another API server has written it
                 self.revision = int(kv.value)
@@ -71,14 +71,14 @@ class Compactor:
         while True:
             await asyncio.sleep(self._interval_s)
             try:
-                await self.round()
+                await self.compact_once()
             except (UnavailableError, InsufficientStorageError) as error:
                 _LOG.info("nothing compacted: %s", error)
 
-    async def round(self) -> None:
+    async def compact_once(self) -> None:
         """Advance `compact_rev_key` and compact the store, unless another API server just did."""
         answer = await self._store.txn(
-            [Compare(_KEY, Target.VERSION, "=", self._version), ESSENTIAL],
+            [Compare(_KEY, CompareTarget.VERSION, "=", self._version), ESSENTIAL],
             [Put(_KEY, b"%d" % self._revision)],
             [Range(_KEY)],
         )

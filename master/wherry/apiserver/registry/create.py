@@ -3,7 +3,7 @@
     schema -> name -> uid and defaults -> field managers -> mutating admission -> validation
     -> validating admission -> addresses -> "put the object, if its key does not exist"
 
-If another writer makes the transaction fail, `_plan` repeats the steps from validating admission
+If another writer makes the transaction fail, `_plan_create` repeats the steps from validating admission
 on.
 """
 
@@ -16,16 +16,16 @@ from msgspec.structs import replace
 from wherry.api import Object, kinds
 from wherry.api.errors import AlreadyExistsError, BadRequestError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.builtin.quota import is_counted
-from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.admission.builtin.quota import is_tracked_by_quota
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.long_work import computed, is_large, validated
-from wherry.apiserver.plan import Plan
+from wherry.apiserver.long_work import is_large, offload_if_long, validate_in_steps
+from wherry.apiserver.plan import WritePlan
 from wherry.apiserver.registry import intent, managed, prepare
-from wherry.apiserver.registry.namespace_content import content_of
-from wherry.apiserver.registry.parts import Parts, conformed, written
-from wherry.apiserver.verbs import ApiRequest, Written
+from wherry.apiserver.registry.namespace_content import default_object_writes
+from wherry.apiserver.registry.parts import RegistryDependencies, normalize_mutated, to_write_result
+from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.system.name import generate_name, new_uid
 
@@ -34,71 +34,79 @@ _NAME_ATTEMPTS = 8
 """How many names are tried for `generateName`, as in kube-apiserver."""
 
 
-async def create(parts: Parts, request: ApiRequest, obj: Object) -> Written:
+async def create(parts: RegistryDependencies, request: ApiRequest, obj: Object) -> WriteResult:
     """Store `obj` as a new object. With `generateName`, try other names while the name is taken."""
     check = partial(prepare.check_types, request, obj)
-    obj = await computed(check, long=is_large(orjson.dumps(obj)))
+    obj = await offload_if_long(check, long=is_large(orjson.dumps(obj)))
     meta = obj["metadata"]
     generated = bool(meta.get("generateName")) and not (meta.get("name") or request.name)
     for _ in range(_NAME_ATTEMPTS if generated else 1):
         if generated:
             meta["name"] = generate_name(meta["generateName"], parts.rng)
         try:
-            return await create_checked(parts, request, obj, generated=generated)
+            return await create_schema_checked(parts, request, obj, generated=generated)
         except AlreadyExistsError:
             if not meta.get("generateName"):
                 raise
-    raise refusal.not_generated(request.resource, meta["name"])
+    raise refusal.name_generation_failed(request.resource, meta["name"])
 
 
-async def create_checked(
-    parts: Parts,
+async def create_schema_checked(
+    parts: RegistryDependencies,
     request: ApiRequest,
     obj: Object,
     managers: Sequence[Object] | None = None,
     *,
     generated: bool = False,
-) -> Written:
+) -> WriteResult:
     """Create an object that has passed its schema check.
 
     `managers` are the `managedFields` that a server-side apply has computed.
     """
     resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
     revision = obj["metadata"].pop("resourceVersion", None)
-    sent = intent.of_create(resource, obj, generated=generated)
-    meta = prepare.begin_create(request, obj, now=now, uid=uid)["metadata"]
+    sent = intent.copy_sent_for_create(resource, obj, generated=generated)
+    meta = prepare.prepare_for_create(request, obj, now=now, uid=uid)["metadata"]
     large = is_large(orjson.dumps(obj))
-    await computed(partial(managed.on_create, request, obj, sent, managers), long=large)
+    await offload_if_long(
+        partial(managed.set_initial_managed_fields, request, obj, sent, managers), long=large
+    )
 
-    def settle(mutated: Object) -> Object:
-        return prepare.begin_create(request, conformed(resource, mutated), now=now, uid=uid)
+    def prepare_mutated(mutated: Object) -> Object:
+        return prepare.prepare_for_create(
+            request, normalize_mutated(resource, mutated), now=now, uid=uid
+        )
 
     # A refusal names `web-`, which the client sent, and not the generated `web-x7k2p`.
     asked = replace(request, name=meta.get("generateName" if generated else "name", ""))
-    attempt = Attempt(Operation.CREATE, asked, obj, settle=settle)
+    attempt = AdmissionAttempt(AdmissionOperation.CREATE, asked, obj, settle=prepare_mutated)
     await parts.admission.mutate(attempt, parts)
     named = replace(request, name=attempt.object["metadata"].get("name", ""))
     if named.name != meta.get("name", ""):  # a webhook or policy has chosen another name
         attempt.request = named
-    finish = partial(prepare.finish_create, named, attempt.object)
-    await validated(finish, resource.strategy, attempt.object)
+    finish = partial(prepare.validate_for_create, named, attempt.object)
+    await validate_in_steps(finish, resource.strategy, attempt.object)
 
     if revision not in (None, "", "0"):  # upstream's storage refuses it, so policies come first
         await parts.admission.validate(replace(attempt, guards=[]), parts)
         raise BadRequestError("resourceVersion should not be set on objects to be created")
 
-    plan = partial(_plan, parts, attempt, named.name)
-    if not is_counted(request, parts):
-        return written(await parts.writer.create(named, plan), created=True)
+    plan = partial(_plan_create, parts, attempt, named.name)
+    if not is_tracked_by_quota(request, parts):
+        return to_write_result(await parts.writer.create(named, plan), created=True)
     # Creations that a ResourceQuota counts take turns, because each one updates the quota.
-    if parts.known(_WEBHOOKS):  # called before the turn, so that a slow webhook delays no others
+    if parts.list_cached(
+        _WEBHOOKS
+    ):  # called before the turn, so that a slow webhook delays no others
         await parts.admission.validate(replace(attempt, guards=[]), parts)
-    async with parts.turns.turn(request.namespace, parts):
-        return written(await parts.writer.create(named, plan), created=True)
+    async with parts.turns.lock_namespace(request.namespace, parts):
+        return to_write_result(await parts.writer.create(named, plan), created=True)
 
 
-async def _plan(parts: Parts, attempt: Attempt, name: str, failures: int) -> Plan:
-    """Run validating admission on a new object, and return the `Plan` that creates it.
+async def _plan_create(
+    parts: RegistryDependencies, attempt: AdmissionAttempt, name: str, failures: int
+) -> WritePlan:
+    """Run validating admission on a new object, and return the `WritePlan` that creates it.
 
     `failures` is the number of transactions that have already failed for the request.
     """
@@ -111,9 +119,9 @@ async def _plan(parts: Parts, attempt: Attempt, name: str, failures: int) -> Pla
         # A copy, because the next attempt must not see an address that was taken meanwhile.
         new = copy_json(obj)
         allocation = await parts.addresses.allocate(resource, new, None, again=again)
-        return Plan(encode(new), [*attempt.guards, *allocation.guards], allocation.ops)
+        return WritePlan(encode(new), [*attempt.guards, *allocation.guards], allocation.ops)
     if resource.kind == kinds.NAMESPACE and parts.namespace_content:
-        absent, content = await content_of(parts, name, again=again)
-        return Plan(encode(obj), [*attempt.guards, *absent], content)
-    lease = await parts.event_lease.current() if resource.kind == kinds.EVENT else 0
-    return Plan(encode(obj), attempt.guards, lease=lease)
+        absent, content = await default_object_writes(parts, name, again=again)
+        return WritePlan(encode(obj), [*attempt.guards, *absent], content)
+    lease = await parts.event_lease.current_lease_id() if resource.kind == kinds.EVENT else 0
+    return WritePlan(encode(obj), attempt.guards, lease=lease)

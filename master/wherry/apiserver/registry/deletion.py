@@ -44,7 +44,7 @@ increment it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class MarkForDeletion:
     """The decision to keep an object and store it as `object`, with a `deletionTimestamp`.
 
     `object` may be unchanged, if it was already marked.
@@ -54,11 +54,13 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
-class Remove:
+class RemoveNow:
     """The decision to remove an object from the store at once."""
 
 
-def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Mark | Remove:
+def decide_deletion(
+    kind: Kind, old: Object, options: DeleteOptions, *, now: float
+) -> MarkForDeletion | RemoveNow:
     """Decide what a delete request does to `old`.
 
     Raises:
@@ -72,32 +74,32 @@ def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Ma
     meta = dict(old["metadata"])
     marked = "deletionTimestamp" in meta
     if kind == kinds.CUSTOM_RESOURCE_DEFINITION and not marked:
-        return Mark(_terminating_definition(old, format_time(now)))
+        return MarkForDeletion(_mark_crd_terminating(old, format_time(now)))
     if kind == kinds.NAMESPACE and marked and old.get("spec", {}).get("finalizers"):
-        return Mark(old)  # its content is being deleted
+        return MarkForDeletion(old)  # its content is being deleted
     waits = kind == kinds.NAMESPACE and options.cascading and not marked  # as upstream's storage
     propagation = "Foreground" if waits else options.propagation
-    finalizers = _finalizers(kind, meta.get("finalizers", []), propagation)
+    finalizers = _finalizers_for_propagation(kind, meta.get("finalizers", []), propagation)
     if finalizers:
         meta["finalizers"] = finalizers
     else:
         meta.pop("finalizers", None)
-    grace_s = grace_of(kind, old, options)
+    grace_s = grace_period_s(kind, old, options)
     if marked and options.grace_s is None and grace_s:
-        return Mark({**old, "metadata": meta})  # nobody asks to hurry
+        return MarkForDeletion({**old, "metadata": meta})  # nobody asks to hurry
     new = {**old, "metadata": meta}
     if kind == kinds.NAMESPACE:
         new["status"] = {**old.get("status", {}), "phase": "Terminating"}
-    if not held(kind, new) and grace_s == 0:
-        return Remove()
+    if not has_finalizers(kind, new) and grace_s == 0:
+        return RemoveNow()
     if kind == kinds.NAMESPACE and not marked:
         meta["deletionTimestamp"] = format_time(now)
     else:
-        set_deadline(meta, grace_s, now)
-    return Mark(new)
+        set_deletion_timestamp(meta, grace_s, now)
+    return MarkForDeletion(new)
 
 
-def _terminating_definition(old: Object, now: str) -> Object:
+def _mark_crd_terminating(old: Object, now: str) -> Object:
     """Return a CRD marked for deletion, with the finalizer that holds it until its objects go."""
     finalizers = list(dict.fromkeys([*old["metadata"].get("finalizers", ()), CLEANUP]))
     meta = {**old["metadata"], "deletionTimestamp": now, "finalizers": finalizers}
@@ -107,7 +109,7 @@ def _terminating_definition(old: Object, now: str) -> Object:
     return {**old, "metadata": meta, "status": {**status, "conditions": conditions}}
 
 
-def set_deadline(meta: Object, grace_s: int, now: float) -> None:
+def set_deletion_timestamp(meta: Object, grace_s: int, now: float) -> None:
     """Set `deletionTimestamp` and `deletionGracePeriodSeconds` in the metadata `meta`.
 
     A later request may shorten the grace period, but never lengthen it.
@@ -127,7 +129,7 @@ def set_deadline(meta: Object, grace_s: int, now: float) -> None:
         meta["deletionGracePeriodSeconds"] = grace_s
 
 
-def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
+def deletion_warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
     """Return the warning for deleting a Job without `propagationPolicy`, which orphans its pods.
 
     For other deletions the result is empty.
@@ -135,7 +137,7 @@ def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
     return (_ORPHANS_PODS,) if kind == kinds.JOB and not options.propagation else ()
 
 
-def _finalizers(kind: Kind, finalizers: list[str], propagation: str) -> list[str]:
+def _finalizers_for_propagation(kind: Kind, finalizers: list[str], propagation: str) -> list[str]:
     """Return `finalizers` with `orphan` or `foregroundDeletion` as `propagation` requires.
 
     Without a policy, an existing choice stays; if there is none, Jobs and ReplicationControllers
@@ -151,7 +153,7 @@ def _finalizers(kind: Kind, finalizers: list[str], propagation: str) -> list[str
     return [*kept, wanted] if wanted else kept
 
 
-def grace_of(kind: Kind, old: Object, options: DeleteOptions) -> int:
+def grace_period_s(kind: Kind, old: Object, options: DeleteOptions) -> int:
     """Return a deletion's grace period in seconds; 0 except for unfinished pods on a node."""
     if kind != kinds.POD:
         return 0
@@ -164,22 +166,22 @@ def grace_of(kind: Kind, old: Object, options: DeleteOptions) -> int:
     return 1 if grace_s < 0 else int(grace_s)
 
 
-def may_run(kind: Kind, old: Object) -> bool:
+def pod_may_be_running(kind: Kind, old: Object) -> bool:
     """Tell whether `old` is an unfinished pod on a node whose grace period was not set to 0."""
     unhurried = old["metadata"].get("deletionGracePeriodSeconds") != 0
-    return unhurried and grace_of(kind, old, DeleteOptions(grace_s=1)) > 0
+    return unhurried and grace_period_s(kind, old, DeleteOptions(grace_s=1)) > 0
 
 
-def held(kind: Kind, obj: Object) -> bool:
+def has_finalizers(kind: Kind, obj: Object) -> bool:
     """Tell whether an object still has finalizers, including a Namespace's `spec.finalizers`."""
     if obj["metadata"].get("finalizers"):
         return True
     return kind == kinds.NAMESPACE and bool(obj.get("spec", {}).get("finalizers"))
 
 
-def released(kind: Kind, new: Object) -> bool:
+def last_finalizer_removed(kind: Kind, new: Object) -> bool:
     """Tell whether an update has removed the last finalizer of a terminating object."""
     meta = new["metadata"]
-    if not meta.get("deletionTimestamp") or held(kind, new):
+    if not meta.get("deletionTimestamp") or has_finalizers(kind, new):
         return False
     return not meta.get("deletionGracePeriodSeconds")

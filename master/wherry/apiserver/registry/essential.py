@@ -17,7 +17,7 @@ lose its pods."""
 _STATUS_GROWTH_BYTES: Final = 4096
 
 
-def is_essential(request: ApiRequest, old: bytes, new: bytes | None) -> bool:
+def is_allowed_when_store_full(request: ApiRequest, old: bytes, new: bytes | None) -> bool:
     """Tell whether a write is allowed while the store is full.
 
     `old` is empty for a new object, and `new` is None for a removal.

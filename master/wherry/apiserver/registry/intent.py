@@ -12,22 +12,22 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.kinds.resource import Resource
-from wherry.kinds.strategy import Strategy, keep
-from wherry.kinds.workload import Templated
+from wherry.kinds.strategy import Strategy, keep_field
+from wherry.kinds.workload import TemplatedStrategy
 
 _ALLOCATED: Final = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
 """Service fields that Kubernetes' allocator fills in, so the writer does not own their defaults."""
 _APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 
-def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | None:
+def copy_sent_for_create(resource: Resource, obj: Object, *, generated: bool) -> Object | None:
     """Copy a new object as the client sent it, for computing `managedFields`.
 
     Return None if the server's preparation adds and drops no fields, so that no copy is needed.
     """
-    if not _is_rewritten(resource, obj, "prepare_create"):
+    if not _strategy_may_rewrite(resource, obj, "prepare_create"):
         return None
-    asked = _copy(obj)
+    asked = _deep_copy(obj)
     for field in ("deletionTimestamp", "deletionGracePeriodSeconds"):
         asked["metadata"].pop(field, None)
     if generated:  # a Namespace gets no label of a name that is not chosen yet
@@ -35,15 +35,15 @@ def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | N
     return asked
 
 
-def of_update(resource: Resource, new: Object) -> Object | None:
+def copy_sent_for_update(resource: Resource, new: Object) -> Object | None:
     """Copy an updated object as the client sent it, for computing `managedFields`.
 
     Return None if the server's preparation adds and drops no fields, so that no copy is needed.
     """
-    return _copy(new) if _is_rewritten(resource, new, "prepare_update") else None
+    return _deep_copy(new) if _strategy_may_rewrite(resource, new, "prepare_update") else None
 
 
-def of_status(resource: Resource, sent: Object) -> Object | None:
+def copy_sent_status(resource: Resource, sent: Object) -> Object | None:
     """Copy `status` as the client sent it, for computing `managedFields`.
 
     Return None for a custom resource, from whose status the server drops no fields.
@@ -51,7 +51,7 @@ def of_status(resource: Resource, sent: Object) -> Object | None:
     return None if resource.custom else dict(sent.get("status", ()))
 
 
-def with_dropped(status: Object | None, prepared: Object) -> Object:
+def with_dropped_status_fields(status: Object | None, prepared: Object) -> Object:
     """Return `prepared` plus the fields of the sent `status` that the server dropped.
 
     The writer of a status owns the dropped fields too in `managedFields`.
@@ -62,7 +62,7 @@ def with_dropped(status: Object | None, prepared: Object) -> Object:
     return {**prepared, "status": status | kept}
 
 
-def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Object:
+def sent_with_defaults(resource: Resource, asked: Object | None, prepared: Object) -> Object:
     """Return the object whose fields a writer owns: `asked`, as it was sent, with defaults.
 
     If `asked` is None, return `prepared`, the object after the server's preparation.
@@ -70,14 +70,14 @@ def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Obj
     if asked is None:
         return prepared
     sent = dict(asked.get("spec", ()))
-    keep(asked, prepared, "status")
+    keep_field(asked, prepared, "status")
     resource.strategy.default(asked)
     for field in _ALLOCATED if resource.kind is kinds.SERVICE else ():
-        keep(asked["spec"], sent, field)
+        keep_field(asked["spec"], sent, field)
     return asked
 
 
-def _is_rewritten(resource: Resource, obj: Object, step: str) -> bool:
+def _strategy_may_rewrite(resource: Resource, obj: Object, step: str) -> bool:
     """Tell whether the strategy's method `step` may add or drop fields of `obj`; True in doubt.
 
     `step` is "prepare_create" or "prepare_update".
@@ -90,22 +90,24 @@ def _is_rewritten(resource: Resource, obj: Object, step: str) -> bool:
     if kind is kinds.LEASE:
         return "strategy" in spec or "preferredHolder" in spec
     if kind is kinds.POD:
-        return _has_gated(spec) or (step == "prepare_create" and _is_completed(obj, spec))
-    if isinstance(strategy, Templated) and method is getattr(Templated, step):
+        return _has_feature_gated_fields(spec) or (
+            step == "prepare_create" and _server_may_add_pod_fields(obj, spec)
+        )
+    if isinstance(strategy, TemplatedStrategy) and method is getattr(TemplatedStrategy, step):
         for name in strategy.pod_spec.split("."):
             obj = obj.get(name, {})
-        return _has_gated(obj)
+        return _has_feature_gated_fields(obj)
     return True
 
 
-def _has_gated(spec: Object) -> bool:
+def _has_feature_gated_fields(spec: Object) -> bool:
     for each in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         if "lifecycle" in each and "stopSignal" in each["lifecycle"]:
             return True
     return "schedulingGroup" in spec
 
 
-def _is_completed(pod: Object, spec: Object) -> bool:
+def _server_may_add_pod_fields(pod: Object, spec: Object) -> bool:
     """Tell whether the server may add fields to a new pod's spec.
 
     It adds label selectors for `matchLabelKeys`, and AppArmor profiles from annotations.
@@ -116,6 +118,6 @@ def _is_completed(pod: Object, spec: Object) -> bool:
     return bool(annotations) and any(name.startswith(_APP_ARMOR) for name in annotations)
 
 
-def _copy(obj: Object) -> Object:
+def _deep_copy(obj: Object) -> Object:
     copy: Object = orjson.loads(orjson.dumps(obj))
     return copy

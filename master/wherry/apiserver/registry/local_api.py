@@ -13,7 +13,7 @@ from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
-    Page,
+    ListPage,
     User,
     Verbs,
     WatchOptions,
@@ -32,21 +32,23 @@ class LocalApi:
         self._catalogue = verbs.catalogue
         self._user = user
 
-    def _row(self, kind: Kind) -> Resource | None:
-        return BUILT_IN.get(kind) or self._catalogue.at(kind.group, kind.version, kind.plural)
+    def _find_resource(self, kind: Kind) -> Resource | None:
+        return BUILT_IN.get(kind) or self._catalogue.find_by_plural(
+            kind.group, kind.version, kind.plural
+        )
 
-    def _request(
+    def _build_request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
     ) -> ApiRequest:
-        row = self._row(kind)
+        row = self._find_resource(kind)
         if row is None:
-            raise refusal.not_defined()
+            raise refusal.resource_not_served()
         return ApiRequest(verb, row, namespace, name, subresource, self._user)
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        return await self._verbs.get(self._request("get", kind, namespace, name, subresource))
+        return await self._verbs.get(self._build_request("get", kind, namespace, name, subresource))
 
     async def list(
         self,
@@ -66,23 +68,23 @@ class LocalApi:
             continue_token=continue_token,
             revision="0" if cached and not continue_token else "",
         )
-        page = await self._page(kind, namespace, options)
+        page = await self._list_page(kind, namespace, options)
         return ObjectList(page.items, page.revision, page.continue_token)
 
-    async def _page(self, kind: Kind, namespace: str, options: ListOptions) -> Page:
-        return await self._verbs.list(self._request("list", kind, namespace), options)
+    async def _list_page(self, kind: Kind, namespace: str, options: ListOptions) -> ListPage:
+        return await self._verbs.list(self._build_request("list", kind, namespace), options)
 
     def watch(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "", revision: int
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         options = WatchOptions(labels=labels, fields=fields, revision=str(revision), bookmarks=True)
-        return self._verbs.watch(self._request("watch", kind, namespace), options)
+        return self._verbs.watch(self._build_request("watch", kind, namespace), options)
 
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
         written = await self._verbs.create(
-            self._request("create", kind, namespace, name, subresource), _decode(body)
+            self._build_request("create", kind, namespace, name, subresource), _decode(body)
         )
         return written.object
 
@@ -90,7 +92,7 @@ class LocalApi:
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         written = await self._verbs.update(
-            self._request("update", kind, namespace, name, subresource), _decode(body)
+            self._build_request("update", kind, namespace, name, subresource), _decode(body)
         )
         return written.object
 
@@ -105,14 +107,16 @@ class LocalApi:
         subresource: str = "",
     ) -> bytes:
         written = await self._verbs.patch(
-            self._request("patch", kind, namespace, name, subresource), _decode(body), patch_type
+            self._build_request("patch", kind, namespace, name, subresource),
+            _decode(body),
+            patch_type,
         )
         return written.object
 
     async def apply(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, manager: str
     ) -> bytes:
-        request = self._request("patch", kind, namespace, name)
+        request = self._build_request("patch", kind, namespace, name)
         request.field_manager, request.field_validation, request.force = manager, "Strict", True
         written = await self._verbs.patch(request, _decode(body), PatchType.APPLY)
         warnings.report(request.warnings)
@@ -130,7 +134,9 @@ class LocalApi:
         propagation: str = "",
     ) -> bytes:
         options = DeleteOptions(grace_s, propagation, uid, revision)
-        written = await self._verbs.delete(self._request("delete", kind, namespace, name), options)
+        written = await self._verbs.delete(
+            self._build_request("delete", kind, namespace, name), options
+        )
         return written.object
 
     async def delete_collection(
@@ -143,7 +149,7 @@ class LocalApi:
         propagation: str = "",
     ) -> str:
         page = await self._verbs.delete_collection(
-            self._request("deletecollection", kind, namespace),
+            self._build_request("deletecollection", kind, namespace),
             ListOptions(limit=limit, continue_token=continue_token),
             DeleteOptions(propagation=propagation),
         )

@@ -23,7 +23,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
-from wherry.apiserver.apply import FieldSet, Tracker, problems
+from wherry.apiserver.apply import FieldSet, ManagedFieldsTracker, find_schema_errors
 from wherry.apiserver.registry import intent, prepare
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.verbs import ApiRequest
@@ -42,7 +42,7 @@ _SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
 """What a writer of each part of a CertificateSigningRequest never owns (upstream's reset fields)."""
 
 
-class Edited(msgspec.Struct, frozen=True):
+class EditedObject(msgspec.Struct, frozen=True):
     """An object after a client's update, patch or apply, before defaults and admission.
 
     `managers` are the result of a server-side apply; `sent` is the client's own `managedFields`.
@@ -55,14 +55,14 @@ class Edited(msgspec.Struct, frozen=True):
     refuse: Refuse | None = None
 
 
-def _tracker(request: ApiRequest, time: str) -> Tracker:
+def _tracker_for_request(request: ApiRequest, time: str) -> ManagedFieldsTracker:
     resource, part = request.resource, request.subresource
     kind, custom = (request.requested or resource).kind, resource.custom
     gvk = (kind.group, kind.version, kind.kind)
     signing = kind is kinds.CERTIFICATE_SIGNING_REQUEST
     unowned = _SIGNING_REQUEST[part] if signing else None
     conversion = _conversions().get(resource)
-    return Tracker(gvk, request.field_manager, time, part, custom, conversion, unowned)
+    return ManagedFieldsTracker(gvk, request.field_manager, time, part, custom, conversion, unowned)
 
 
 @cache
@@ -71,76 +71,80 @@ def _conversions() -> dict[Resource, Conversion]:
     return {BUILT_IN[r.conversion.stored]: r.conversion for r in BUILT_IN.values() if r.conversion}
 
 
-def on_create(
+def set_initial_managed_fields(
     request: ApiRequest, obj: Object, asked: Object | None, managers: Sequence[Object] | None
 ) -> None:
     """Set `metadata.managedFields` of the new object `obj`, in place.
 
-    `asked` is the result of `intent.of_create`. `managers` are given if a server-side apply has
+    `asked` is the result of `intent.copy_sent_for_create`. `managers` are given if a server-side apply has
     already computed them.
     """
     metadata = obj["metadata"]
     if managers is None and request.field_manager:
-        shown = intent.defaulted(request.resource, asked, obj)
+        shown = intent.sent_with_defaults(request.resource, asked, obj)
         if "status" in obj and request.resource.subresource("status") is not None:
             shown = {name: value for name, value in shown.items() if name != "status"}
-        managers = _tracker(request, metadata["creationTimestamp"]).created(shown)
+        managers = _tracker_for_request(request, metadata["creationTimestamp"]).fields_after_create(
+            shown
+        )
     if managers:
         metadata["managedFields"] = managers
 
 
-def on_change(
+def with_updated_managed_fields(
     request: ApiRequest,
     new: Object,
     old: Object,
-    edited: Edited,
+    edited: EditedObject,
     asked: Object | None = None,
     *,
     now: float,
 ) -> Object:
     """Return the updated object `new` with its `metadata.managedFields` recomputed.
 
-    `asked` is the result of `intent.of_update` or `intent.of_status`.
+    `asked` is the result of `intent.copy_sent_for_update` or `intent.copy_sent_status`.
     """
     managers = edited.managers
     if managers is None:
         managers = old["metadata"].get("managedFields")
         if request.field_manager:
-            tracker = _tracker(request, format_time(now))
+            tracker = _tracker_for_request(request, format_time(now))
             if request.subresource == "status":
-                shown = intent.with_dropped(asked, new)
+                shown = intent.with_dropped_status_fields(asked, new)
             else:
-                shown = intent.defaulted(request.resource, asked, new)
-            managers = tracker.updated(old, shown, edited.sent)
+                shown = intent.sent_with_defaults(request.resource, asked, new)
+            managers = tracker.fields_after_update(old, shown, edited.sent)
     metadata = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
     if managers:
         metadata["managedFields"] = managers
     return {**new, "metadata": metadata}
 
 
-def of_review(kind: Kind, review: Object, manager: str, *, now: float) -> Object:
+def with_review_managed_fields(kind: Kind, review: Object, manager: str, *, now: float) -> Object:
     """Add `managedFields` to a TokenReview or access review, whose response repeats its spec."""
     if kind.kind in ("SelfSubjectReview", "SelfSubjectRulesReview"):
         return review
-    tracker = Tracker((kind.group, kind.version, kind.kind), manager, format_time(now))
-    managers = tracker.created(review) if manager else None
+    tracker = ManagedFieldsTracker((kind.group, kind.version, kind.kind), manager, format_time(now))
+    managers = tracker.fields_after_create(review) if manager else None
     metadata = {**review.get("metadata", {}), "managedFields": managers}
     return {**review, "metadata": metadata} if managers else review
 
 
-def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Edited:
+def server_side_apply(
+    request: ApiRequest, old: Object, config: Object, *, now: float
+) -> EditedObject:
     """Server-side apply `config` to `old`; return the merged object and its managers.
 
     Raises:
         ConflictError: other managers own a field that changes, and the apply is not forced.
         BadRequestError: the configuration's lists cannot be merged.
     """
-    tracker = _tracker(request, format_time(now))
+    tracker = _tracker_for_request(request, format_time(now))
     applied = tracker.apply(old, config, force=request.force)
-    return Edited(applied.object, applied.managed)
+    return EditedObject(applied.object, applied.managed)
 
 
-def check_absent(request: ApiRequest, config: Object) -> None:
+def reject_uid_on_create(request: ApiRequest, config: Object) -> None:
     """Refuse a server-side apply that would create an object although it names a uid.
 
     Raises:
@@ -158,7 +162,7 @@ def check_absent(request: ApiRequest, config: Object) -> None:
         )
 
 
-def configuration(request: ApiRequest, patch: Any) -> Object:
+def parse_apply_configuration(request: ApiRequest, patch: Any) -> Object:
     """Validate the body of a server-side apply, and return it as the configuration to merge.
 
     Nulls and zero values are kept, because the applier owns them.
@@ -168,7 +172,7 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
         BadRequestError: the patch is no configuration of this kind.
     """
     if not request.field_manager:
-        raise _no_manager()
+        raise _missing_manager_error()
     patch = {} if patch is None else patch
     if not isinstance(patch, dict):
         raise BadRequestError(
@@ -177,14 +181,16 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
         )
     row = SCALE_VIEW if request.subresource == "scale" else request.requested or request.resource
     _check_kind(patch, row.kind)
-    if _member(patch, "metadata").get("managedFields") is not None:
+    if _map_field_or_empty(patch, "metadata").get("managedFields") is not None:
         raise BadRequestError("metadata.managedFields must be nil")
     _check_types(row, patch)
     if request.subresource == "scale":
-        patch = _of_parent(request, patch)
+        patch = _scale_to_parent_configuration(request, patch)
     request.applies = True
     prepare.check_types(replace(request, resource=request.requested or request.resource), patch)
-    return _part(request, {**patch, "metadata": _member(patch, "metadata")})
+    return _restrict_to_subresource(
+        request, {**patch, "metadata": _map_field_or_empty(patch, "metadata")}
+    )
 
 
 def only_times_differ(new: Object, old: Object) -> bool:
@@ -194,10 +200,10 @@ def only_times_differ(new: Object, old: Object) -> bool:
     """
     if any(value != old.get(name) for name, value in new.items() if name != "metadata"):
         return False
-    return _timeless(new) == _timeless(old)
+    return _without_manager_times(new) == _without_manager_times(old)
 
 
-def _timeless(obj: Object) -> Object:
+def _without_manager_times(obj: Object) -> Object:
     managers = [{**each, "time": ""} for each in obj["metadata"].get("managedFields", ())]
     managers.sort(key=lambda each: (each.get("manager", ""), each.get("subresource", "")))
     return {**obj, "metadata": {**obj["metadata"], "managedFields": managers}}
@@ -206,21 +212,21 @@ def _timeless(obj: Object) -> Object:
 def _check_kind(patch: Object, kind: Kind) -> None:
     api_version, name = patch.get("apiVersion") or "", patch.get("kind") or ""
     if (api_version, name) != (kind.api_version, kind.kind):
-        raise BadRequestError(f"invalid object type: {_go_address(api_version, name)}")
+        raise BadRequestError(f"invalid object type: {_format_go_gvk(api_version, name)}")
 
 
-def _go_address(api_version: str, kind: str) -> str:
+def _format_go_gvk(api_version: str, kind: str) -> str:
     """Format apiVersion and kind as Go does: `apps/v1, Kind=Deployment`, `/v1, Kind=Pod`."""
     return f"{api_version if '/' in api_version else f'/{api_version}'}, Kind={kind}"
 
 
-def _member(patch: Object, name: str) -> Object:
+def _map_field_or_empty(patch: Object, name: str) -> Object:
     """Return the field `name` of an unvalidated apply configuration if it is a map, else {}."""
     value = patch.get(name) or {}
     return value if isinstance(value, dict) else {}
 
 
-def _no_manager() -> InvalidError:
+def _missing_manager_error() -> InvalidError:
     cause = Cause(
         "FieldValueRequired", "Required value: is required for apply patch", "fieldManager"
     )
@@ -232,11 +238,11 @@ def _no_manager() -> InvalidError:
     )
 
 
-def _of_parent(request: ApiRequest, patch: Object) -> Object:
+def _scale_to_parent_configuration(request: ApiRequest, patch: Object) -> Object:
     """Convert a Scale's apply configuration into a configuration of the scaled object."""
     kind = request.resource.kind
-    replicas = _member(patch, "spec").get("replicas")
-    metadata = {k: v for k, v in _member(patch, "metadata").items() if k in _IDENTITY}
+    replicas = _map_field_or_empty(patch, "spec").get("replicas")
+    metadata = {k: v for k, v in _map_field_or_empty(patch, "metadata").items() if k in _IDENTITY}
     parent: Object = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
     return parent if replicas is None else scale.with_replicas(request.resource, parent, replicas)
 
@@ -247,18 +253,18 @@ def _check_types(row: Resource, patch: Object) -> None:
     The check does not depend on `fieldValidation`.
     """
     kind = row.kind
-    found = problems(patch, (kind.group, kind.version, kind.kind), row.custom)
+    found = find_schema_errors(patch, (kind.group, kind.version, kind.kind), row.custom)
     if not found:
         return
     why = found[0] if len(found) == 1 else "errors:\n" + "\n".join(f"  {each}" for each in found)
-    metadata = _member(patch, "metadata")
+    metadata = _map_field_or_empty(patch, "metadata")
     raise UnclassifiedError(
         f"failed to create typed patch object ({metadata.get('namespace') or ''}/"
-        f"{metadata.get('name') or ''}; {_go_address(kind.api_version, kind.kind)}): {why}"
+        f"{metadata.get('name') or ''}; {_format_go_gvk(kind.api_version, kind.kind)}): {why}"
     )
 
 
-def _part(request: ApiRequest, config: Object) -> Object:
+def _restrict_to_subresource(request: ApiRequest, config: Object) -> Object:
     """Return an apply configuration without the fields that its subresource may not set.
 
     A request for `status` keeps only the status; one for the main resource loses the status.

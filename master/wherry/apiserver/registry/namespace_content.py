@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from wherry.api import kinds
 from wherry.api.namespace_content import default_account, root_ca
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import Guard
+from wherry.apiserver.plan import TxnGuard
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.registry.parts import Parts
+from wherry.apiserver.registry.parts import RegistryDependencies
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.store.kv import Compare, Op, Put, Target
+from wherry.store.kv import Compare, CompareTarget, Op, Put
 from wherry.system.name import new_uid
 
 
-async def content_of(
-    parts: Parts, namespace: str, *, again: bool
-) -> tuple[Sequence[Guard], Sequence[Op]]:
+async def default_object_writes(
+    parts: RegistryDependencies, namespace: str, *, again: bool
+) -> tuple[Sequence[TxnGuard], Sequence[Op]]:
     """Return the guards and writes that create a new namespace's default objects.
 
     These are the ServiceAccount `default` and the ConfigMap `kube-root-ca.crt`. The guards require
@@ -35,15 +35,15 @@ async def content_of(
     objects = [(kinds.SERVICE_ACCOUNT, default_account(namespace))]
     if parts.root_ca:
         objects.append((kinds.CONFIG_MAP, root_ca(namespace, parts.root_ca)))
-    guards: list[Guard] = []
+    guards: list[TxnGuard] = []
     ops: list[Op] = []
     for kind, obj in objects:
         request = ApiRequest("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
         if again and await parts.find(request.resource, namespace, request.name, fresh=True):
             continue
         obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
-        prepare.begin_create(request, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
-        key = request.resource.key(namespace, request.name)
-        guards.append(Guard(Compare(key, Target.CREATE, "=", 0)))
+        prepare.prepare_for_create(request, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
+        key = request.resource.storage_key(namespace, request.name)
+        guards.append(TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0)))
         ops.append(Put(key, encode(obj)))
     return guards, ops

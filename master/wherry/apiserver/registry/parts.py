@@ -11,17 +11,17 @@ import orjson
 from wherry.api import Object
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.admission.builtin.quota import Turns
-from wherry.apiserver.admission.chain import Chain
+from wherry.apiserver.admission.builtin.quota import QuotaLocks
+from wherry.apiserver.admission.chain import AdmissionChain
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.storage import Entry, with_revision
+from wherry.apiserver.cache.storage import CacheEntry, with_revision
 from wherry.apiserver.registry.allocator import ServiceAddresses
-from wherry.apiserver.registry.custom.conversion import Converter
+from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
 from wherry.apiserver.registry.prepare import check_types
-from wherry.apiserver.registry.read import Reader
-from wherry.apiserver.registry.subresources.token_request import TokenRequests
-from wherry.apiserver.registry.write import Outcome, Writer
-from wherry.apiserver.verbs import ApiRequest, Written
+from wherry.apiserver.registry.read import RegistryReader
+from wherry.apiserver.registry.subresources.token_request import TokenRequestHandler
+from wherry.apiserver.registry.write import StoreWriter, WriteOutcome
+from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Store
@@ -42,61 +42,61 @@ class EventLease:
         self._lease = 0
         self._until = -math.inf
 
-    async def current(self) -> int:
+    async def current_lease_id(self) -> int:
         """Return the id of a store lease for a new Event, which lasts at least the Event TTL."""
         if not self._lease or self._clock.monotonic() >= self._until:
             lease = await self._store.lease_grant(self._ttl_s + self._reuse_s)
             self._lease, self._until = lease, self._clock.monotonic() + self._reuse_s
         return self._lease
 
-    def forget(self) -> None:
+    def drop_expired_lease(self) -> None:
         """Drop the current lease, which has expired, so that the next Event gets a new one."""
         self._lease = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class RegistryDependencies:
     """The dependencies that the registry's verbs share, such as caches, reader and writer.
 
-    `Parts` also implements `admission.view.View`, by which admission plugins read other objects.
+    `RegistryDependencies` also implements `admission.view.AdmissionView`, by which admission plugins read other objects.
     """
 
     clock: Clock
     rng: random.Random
     caches: Mapping[Resource, WatchCache]
-    reader: Reader
-    writer: Writer
-    admission: Chain
+    reader: RegistryReader
+    writer: StoreWriter
+    admission: AdmissionChain
     addresses: ServiceAddresses
     event_lease: EventLease
-    tokens: TokenRequests
+    tokens: TokenRequestHandler
     root_ca: str
     catalogue: Catalogue
     authorizer: Authorizer
-    converter: Converter
+    converter: CustomResourceConverter
     namespace_content: bool = True
-    turns: Turns = field(default_factory=Turns)
+    turns: QuotaLocks = field(default_factory=QuotaLocks)
     _parsed: dict[object, tuple[int, list[Any]]] = field(default_factory=dict)
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
-    ) -> Entry | None:
+    ) -> CacheEntry | None:
         """Return an object from the watch cache, or None if the object does not exist.
 
         With `fresh`, or on a cache miss, the object is read from the store.
         """
-        key = resource.key(namespace, name)
+        key = resource.storage_key(namespace, name)
         cache = self.caches[resource]
         if not fresh and (entry := cache.get(key)) is not None:
             return entry
         kv = await self.reader.find(key)
-        return None if kv is None else cache.codec.entry(key, kv.value, kv.mod_revision)
+        return None if kv is None else cache.codec.decode_entry(key, kv.value, kv.mod_revision)
 
-    def known(self, resource: Resource) -> Sequence[Entry]:
+    def list_cached(self, resource: Resource) -> Sequence[CacheEntry]:
         """Return all objects of a kind, as the cache has them."""
         return self.caches[resource].entries.all()
 
-    def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
+    def list_parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
         """Return `parse(obj)` for each cached object of a resource.
 
         The result is computed again only after an object of the resource has changed.
@@ -104,55 +104,57 @@ class Parts:
         changed = self.caches[resource].changed
         found = self._parsed.get((resource, parse))
         if found is None or found[0] != changed:
-            values = [parse(orjson.loads(entry.object)) for entry in self.known(resource)]
+            values = [parse(orjson.loads(entry.object)) for entry in self.list_cached(resource)]
             found = self._parsed[resource, parse] = (changed, values)
         return found[1]
 
-    def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
+    def get_cached(self, resource: Resource, namespace: str, name: str) -> CacheEntry | None:
         """Return an object from the watch cache, None if the cache does not have it."""
-        return self.caches[resource].get(resource.key(namespace, name))
+        return self.caches[resource].get(resource.storage_key(namespace, name))
 
-    def within(self, resource: Resource, namespace: str) -> Sequence[Entry]:
+    def list_in_namespace(self, resource: Resource, namespace: str) -> Sequence[CacheEntry]:
         """Return a namespace's objects of a kind, as the cache has them."""
         return self.caches[resource].scan(namespace)
 
-    async def catch_up(self) -> None:
+    async def wait_for_cache_sync(self) -> None:
         """Wait until the caches have every write that was acknowledged before the call."""
         await self.reader.catch_up_to_now()
 
-    def versions(self, resource: Resource) -> Sequence[Resource]:
+    def served_versions(self, resource: Resource) -> Sequence[Resource]:
         """Return every version in which a stored kind is served."""
-        rows = self.catalogue.rows
+        rows = self.catalogue.served_resources
         if resource.custom is not None:
             alike = (r for r in rows if r.storage_prefix == resource.storage_prefix)
             return [resource, *(r for r in alike if r.kind != resource.kind)]
         return [resource, *(r for r in rows if r.conversion and r.stored_as == resource.kind)]
 
-    async def shown(self, resource: Resource, entries: Sequence[Entry]) -> list[Object]:
+    async def decode_in_version(
+        self, resource: Resource, entries: Sequence[CacheEntry]
+    ) -> list[Object]:
         """Return stored objects as a client reads them in the version of `resource`."""
         raws: Sequence[bytes] = [entry.object for entry in entries]
         if resource.custom is not None:
-            raws = await self.converter.shown(resource.custom, raws)
+            raws = await self.converter.to_served_version(resource.custom, raws)
         elif resource.conversion is not None:
-            raws = [resource.conversion.shown(raw) for raw in raws]
+            raws = [resource.conversion.to_served_json(raw) for raw in raws]
         return [orjson.loads(raw) for raw in raws]
 
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
         """Convert an object from the API version of `source` to that of `target`."""
         if target.custom is not None:
-            checked = [conformed(source, obj)]
+            checked = [normalize_mutated(source, obj)]
             [obj] = await self.converter.convert(target.custom, checked, target.kind.api_version)
         if source.conversion is not None:
-            obj = source.conversion.stored_object(conformed(source, obj))
-        return obj if target.conversion is None else target.conversion.shown_object(obj)
+            obj = source.conversion.to_stored_object(normalize_mutated(source, obj))
+        return obj if target.conversion is None else target.conversion.to_served_object(obj)
 
 
-def conformed(resource: Resource, obj: Object) -> Object:
+def normalize_mutated(resource: Resource, obj: Object) -> Object:
     """Return an object that admission has mutated, normalised by its schema, without warnings."""
     return check_types(ApiRequest("update", resource, field_validation="Ignore"), obj)
 
 
-def written(outcome: Outcome, *, created: bool = False) -> Written:
-    """Convert a write's `Outcome` to the response value: the object with its resourceVersion."""
+def to_write_result(outcome: WriteOutcome, *, created: bool = False) -> WriteResult:
+    """Convert a write's `WriteOutcome` to the response value: the object with its resourceVersion."""
     raw = with_revision(outcome.value, outcome.revision) if outcome.revision else outcome.value
-    return Written(raw, created=created, deleted=outcome.deleted)
+    return WriteResult(raw, created=created, deleted=outcome.deleted)

@@ -19,9 +19,9 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
-from wherry.kinds.rules.ratchet import ratcheted
+from wherry.kinds.rules.ratchet import drop_ratcheted_errors
 from wherry.kinds.schema import Refuse
-from wherry.kinds.strategy import keep
+from wherry.kinds.strategy import keep_field
 
 _SERVER_OWNED = (
     "uid",
@@ -65,7 +65,7 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
             f'kind "{sent[1]}" of apiVersion "{sent[0]}", expected "{kind.kind}" of "{api_version}"'
         )
     found = [warning for warning in request.warnings if warning not in request.advice]
-    check = resource.custom.structural.prune if resource.custom else None
+    check = resource.custom.structural_schema.prune if resource.custom else None
     out, warnings = normalize(
         kind, obj, request.field_validation, found=found, refuse=refuse, check=check
     )
@@ -74,15 +74,15 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
     if not isinstance(out.get("metadata"), dict):
         out["metadata"] = {}
     if len(out["metadata"].get("ownerReferences") or ()) > 1:
-        _drop_repeated_owners(request, out["metadata"], patched=refuse is not None)
+        _drop_duplicate_owners(request, out["metadata"], patched=refuse is not None)
     if not out["metadata"].get("uid"):
         request.if_valid += resource.strategy.warnings(out)
         for text in request.if_valid:
-            request.advise(text)
+            request.add_advisory_warning(text)
     return out
 
 
-def _drop_repeated_owners(request: ApiRequest, meta: Object, *, patched: bool) -> None:
+def _drop_duplicate_owners(request: ApiRequest, meta: Object, *, patched: bool) -> None:
     """Remove duplicate `ownerReferences`, and warn of them."""
     kept: dict[object, Object] = {}
     repeated = [
@@ -99,10 +99,10 @@ def _drop_repeated_owners(request: ApiRequest, meta: Object, *, patched: bool) -
         "references in 1.20+, and may reject such requests as early as 1.24; please fix your "
         f"requests; duplicate UID(s) observed: {', '.join(repeated)}"
     )
-    request.advise(warning)
+    request.add_advisory_warning(warning)
 
 
-def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> Object:
+def prepare_for_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> Object:
     """Fill the metadata of a new object (which has passed `check_types`) and apply defaults.
 
     Raises:
@@ -111,10 +111,10 @@ def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> O
     meta = obj["metadata"]
     if meta.get("resourceVersion") not in (None, "", "0"):
         raise BadRequestError("resourceVersion should not be set on objects to be created")
-    check_address(request, obj)
+    check_name_and_namespace(request, obj)
     for field in _SERVER_OWNED:
         meta.pop(field, None)
-    _drop_empty(meta)
+    _drop_empty_metadata(meta)
     if request.name:
         meta["name"] = request.name
     if request.resource.kind.namespaced:
@@ -126,11 +126,11 @@ def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> O
         meta["generation"] = 1
     strategy.prepare_create(obj)
     strategy.default(obj)
-    strategy.date(obj, None, meta["creationTimestamp"])
+    strategy.set_timestamps(obj, None, meta["creationTimestamp"])
     return obj
 
 
-def check_address(request: ApiRequest, obj: Object) -> None:
+def check_name_and_namespace(request: ApiRequest, obj: Object) -> None:
     """Refuse an object whose namespace or name differs from the URL's; fill in its namespace.
 
     Raises:
@@ -156,15 +156,15 @@ def check_address(request: ApiRequest, obj: Object) -> None:
         )
 
 
-def finish_create(request: ApiRequest, obj: Object) -> None:
+def validate_for_create(request: ApiRequest, obj: Object) -> None:
     """Validate a new object.
 
     Raises:
         InvalidError: the object is invalid; the error lists all causes.
     """
-    causes = fields.collect(
-        lambda: _metadata_causes(request, obj),
-        lambda: _generation_causes(obj["metadata"].get("generation", 0)),
+    causes = fields.collect_errors(
+        lambda: _validate_object_metadata(request, obj),
+        lambda: _validate_generation(obj["metadata"].get("generation", 0)),
         lambda: request.resource.strategy.validate(obj),
         lambda: request.resource.strategy.validate_create(obj),
     )
@@ -172,12 +172,12 @@ def finish_create(request: ApiRequest, obj: Object) -> None:
         raise refusal.invalid(request.resource, obj["metadata"].get("name", ""), causes)
 
 
-def _generation_causes(generation: int) -> list[Cause]:
+def _validate_generation(generation: int) -> list[Cause]:
     why = "must be greater than or equal to 0"
     return [fields.invalid("metadata.generation", generation, why)] if generation < 0 else []
 
 
-def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
+def prepare_for_update(request: ApiRequest, new: Object, old: Object) -> Object:
     """Prepare an update: copy server-owned fields from `old` to `new`, and apply defaults.
 
     Raises:
@@ -185,9 +185,9 @@ def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
         ConflictError: its resourceVersion is not the stored one's.
         InvalidError: the object has no resourceVersion, and its kind needs one.
     """
-    check_address(request, new)
+    check_name_and_namespace(request, new)
     check_preconditions(request, new, old)
-    carry_metadata(new["metadata"], old["metadata"])
+    copy_server_metadata(new["metadata"], old["metadata"])
     request.resource.strategy.prepare_update(new, old)
     request.resource.strategy.default(new)
     return new
@@ -229,7 +229,7 @@ def check_uid(request: ApiRequest, sent: Object, actual: str) -> None:
         raise failed_precondition(request, "UID", uid, actual)
 
 
-def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
+def check_subresource_identity(request: ApiRequest, sent: Object, old: Object) -> None:
     """Refuse the update of a subresource with another name, resourceVersion or uid.
 
     Raises:
@@ -238,7 +238,7 @@ def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
         InvalidError: its uid is not the stored one's, or it has no resourceVersion and its kind
             needs one.
     """
-    check_address(request, sent)
+    check_name_and_namespace(request, sent)
     check_preconditions(request, sent, old)
     uid = sent["metadata"].get("uid")
     if uid and uid != old["metadata"]["uid"]:
@@ -251,7 +251,7 @@ def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str)
 
     `what` names the precondition; `asked` is the client's value, and `actual` the stored one.
     """
-    key = request.resource.key(request.namespace, request.name).decode()
+    key = request.resource.storage_key(request.namespace, request.name).decode()
     why = (
         f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
         f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
@@ -259,10 +259,10 @@ def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str)
     return refusal.conflict(request.resource, request.name, why)
 
 
-def carry_metadata(meta: Object, was: Object) -> None:
+def copy_server_metadata(meta: Object, was: Object) -> None:
     """Copy the server-owned fields of the stored metadata `was` into the new metadata `meta`."""
     for field in _CARRIED:
-        keep(meta, was, field)
+        keep_field(meta, was, field)
     for field in _CARRIED_IF_THERE:  # who marks an object by an update is told that he may not
         if field in was:
             meta[field] = was[field]
@@ -271,18 +271,18 @@ def carry_metadata(meta: Object, was: Object) -> None:
             meta[field] = was[field]
     for field in _NOT_TAKEN:
         meta.pop(field, None)
-    _drop_empty(meta)
+    _drop_empty_metadata(meta)
     meta["resourceVersion"] = was["resourceVersion"]
 
 
-def _drop_empty(meta: Object) -> None:
+def _drop_empty_metadata(meta: Object) -> None:
     """Remove empty `labels`, `annotations`, `finalizers` and `ownerReferences` from `meta`."""
     for field in _NEVER_EMPTY:
         if not meta.get(field):
             meta.pop(field, None)
 
 
-def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
+def validate_and_bump_generation(request: ApiRequest, new: Object, old: Object) -> None:
     """Validate an update, and increment `metadata.generation` if the kind's spec changed.
 
     Raises:
@@ -290,14 +290,14 @@ def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
     """
     strategy = request.resource.strategy
     checks = [lambda: strategy.validate_update(new, old), lambda: strategy.validate(new)]
-    causes = fields.collect(
+    causes = fields.collect_errors(
         lambda: validate_metadata_update(new["metadata"], old["metadata"]),
-        lambda: _metadata_causes(request, new),
+        lambda: _validate_object_metadata(request, new),
         *(checks if strategy.step_first else reversed(checks)),
     )
-    if causes := ratcheted(causes, lambda: strategy.validate(old)):
+    if causes := drop_ratcheted_errors(causes, lambda: strategy.validate(old)):
         raise refusal.invalid(request.resource, request.name, _unique(causes))
-    _count_generation(request, new, old)
+    _bump_generation(request, new, old)
 
 
 def update_containers(
@@ -317,15 +317,19 @@ def update_containers(
     """
     new = {**old, "metadata": dict(old["metadata"]), "spec": spec}
     request.resource.strategy.default(new)
-    wrong = fields.collect(lambda: request.resource.strategy.validate(new), lambda: causes(new))
-    if wrong := ratcheted(wrong, lambda: request.resource.strategy.validate(old)):
+    wrong = fields.collect_errors(
+        lambda: request.resource.strategy.validate(new), lambda: causes(new)
+    )
+    if wrong := drop_ratcheted_errors(wrong, lambda: request.resource.strategy.validate(old)):
         raise refusal.invalid(request.resource, request.name, _unique(wrong))
-    _count_generation(request, new, old)
+    _bump_generation(request, new, old)
     return new
 
 
-def _count_generation(request: ApiRequest, new: Object, old: Object) -> None:
-    if request.resource.strategy.generation and request.resource.strategy.is_change(new, old):
+def _bump_generation(request: ApiRequest, new: Object, old: Object) -> None:
+    if request.resource.strategy.generation and request.resource.strategy.bumps_generation(
+        new, old
+    ):
         new["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
 
 
@@ -348,7 +352,7 @@ def with_status(request: ApiRequest, new: Object, old: Object) -> Object:
         out["status"] = new["status"]
     out["metadata"] = dict(old["metadata"])
     for field in request.resource.strategy.status_metadata:
-        keep(out["metadata"], new["metadata"], field)
+        keep_field(out["metadata"], new["metadata"], field)
     return out
 
 
@@ -363,13 +367,13 @@ def check_status(
     checks = [lambda: validate(out, old)]
     if out["metadata"] != old["metadata"]:
         checks.append(lambda: validate_metadata_update(out["metadata"], old["metadata"]))
-        checks.append(lambda: _metadata_causes(request, out))
+        checks.append(lambda: _validate_object_metadata(request, out))
     of_old = (lambda: request.resource.strategy.validate(old), lambda: validate(old, old))
-    if causes := ratcheted(fields.collect(*checks), *of_old):
+    if causes := drop_ratcheted_errors(fields.collect_errors(*checks), *of_old):
         raise refusal.invalid(request.resource, request.name, _unique(causes))
 
 
-def _metadata_causes(request: ApiRequest, obj: Object) -> list[Cause]:
+def _validate_object_metadata(request: ApiRequest, obj: Object) -> list[Cause]:
     strategy, namespaced = request.resource.strategy, request.resource.kind.namespaced
     return validate_metadata(
         obj["metadata"],

@@ -37,13 +37,13 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.feed import Feed
+from wherry.apiserver.cache.feed import StoreFeed
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import Entry, with_revision
+from wherry.apiserver.cache.storage import CacheEntry, with_revision
 from wherry.apiserver.cache.watcher import Watcher
-from wherry.apiserver.registry.compaction import Compacted
+from wherry.apiserver.registry.compaction import CompactedRevision
 from wherry.apiserver.registry.revision import RevisionReader
-from wherry.apiserver.verbs import ListOptions, Page, Push, WatchOptions
+from wherry.apiserver.verbs import ListOptions, ListPage, Push, WatchOptions
 from wherry.client.api import WatchEvent
 from wherry.kinds.resource import Resource
 from wherry.store.kv import (
@@ -55,7 +55,7 @@ from wherry.store.kv import (
     Store,
     prefix_end,
 )
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 
 _PAGE_TOO_OLD = (
     "The provided continue parameter is too old to display a consistent list result. You can "
@@ -72,20 +72,20 @@ _NOW = -1
 """The revision of a continue token that goes on with the current state instead of a snapshot."""
 
 
-class _Token(msgspec.Struct):
+class _ContinueToken(msgspec.Struct):
     """A continue token: the next page begins at key `start`, at revision `rv` (or `_NOW`)."""
 
     rv: int
     start: str
 
 
-def encode_token(revision: int, start: bytes) -> str:
+def encode_continue_token(revision: int, start: bytes) -> str:
     """Return the continue token for a list's next page, from key `start` at `revision`."""
-    raw = msgspec.json.encode(_Token(revision, start.decode()))
+    raw = msgspec.json.encode(_ContinueToken(revision, start.decode()))
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
-def decode_token(text: str) -> tuple[int, bytes]:
+def decode_continue_token(text: str) -> tuple[int, bytes]:
     """Decode a list's continue token into (revision, first key of the next page).
 
     Raises:
@@ -97,7 +97,7 @@ def decode_token(text: str) -> tuple[int, bytes]:
         raise BadRequestError(f"{_NOT_VALID}: illegal base64 data at input byte {at}")
     try:
         raw = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
-        token = msgspec.json.decode(raw, type=_Token)
+        token = msgspec.json.decode(raw, type=_ContinueToken)
     except (msgspec.MsgspecError, ValueError) as error:
         raise BadRequestError(f"{_NOT_VALID}: {error}") from error
     if not token.rv:
@@ -107,15 +107,15 @@ def decode_token(text: str) -> tuple[int, bytes]:
     return token.rv, token.start.encode()
 
 
-class Reader:
+class RegistryReader:
     """Serves gets, lists and watches, from the watch caches where they are current."""
 
     def __init__(
         self,
         store: Store,
-        feed: Feed,
+        feed: StoreFeed,
         caches: dict[Resource, WatchCache],
-        compacted: Compacted,
+        compacted: CompactedRevision,
         *,
         fresh_timeout_s: float,
     ) -> None:
@@ -135,7 +135,7 @@ class Reader:
         try:
             return await self._store.range(request)
         except UnavailableError as error:
-            raise _away(error) from error
+            raise _store_unavailable_error(error) from error
 
     async def find(self, key: bytes) -> KeyValue | None:
         """Read `key` linearizably from the store; return None if the key does not exist."""
@@ -149,16 +149,16 @@ class Reader:
         waited for. With a resourceVersion in `revision`, the cache answers once it has reached
         that.
         """
-        key = resource.key(namespace, name)
+        key = resource.storage_key(namespace, name)
         if revision:
-            await self.catch_up(parse_revision(revision))
-            cached = self._cache(resource).get(key)
+            await self.wait_for_revision(parse_revision(revision))
+            cached = self._cache_for(resource).get(key)
             if cached is None:
                 raise refusal.not_found(resource, name)
             return cached.object
-        entry = self._cache(resource).get(key)
-        if entry is not None and self._feed.current_at(await self._current()):
-            entry = self._cache(resource).get(key)
+        entry = self._cache_for(resource).get(key)
+        if entry is not None and self._feed.has_reached(await self._current_revision()):
+            entry = self._cache_for(resource).get(key)
             if entry is not None:
                 return entry.object
         kv = await self.find(key)
@@ -168,58 +168,58 @@ class Reader:
 
     # -- lists ------------------------------------------------------------------------------
 
-    async def list(self, resource: Resource, namespace: str, options: ListOptions) -> Page:
+    async def list(self, resource: Resource, namespace: str, options: ListOptions) -> ListPage:
         """Return one page of a list, at the revision that `options` asks for."""
-        cache = self._cache(resource)
+        cache = self._cache_for(resource)
         selection = Selection(cache.codec, namespace, options.labels, options.fields)
         if options.continue_token:
             if options.revision not in ("", "0"):
                 raise BadRequestError(
                     "specifying resource version is not allowed when using continue"
                 )
-            revision, start = decode_token(options.continue_token)
-            if not start.startswith(resource.prefix(selection.namespace)):
+            revision, start = decode_continue_token(options.continue_token)
+            if not start.startswith(resource.key_prefix(selection.namespace)):
                 raise BadRequestError(f"{_NOT_VALID}: {start.decode()}")
             if revision == _NOW:
                 await self.catch_up_to_now()
-                return _cached(cache, selection, cache.revision, options, start)
+                return _page_from_cache(cache, selection, cache.revision, options, start)
             try:
-                return await self._list_at(cache, selection, revision, start, options)
+                return await self._list_at_revision(cache, selection, revision, start, options)
             except ExpiredError as error:
                 late = ExpiredError(_PAGE_TOO_OLD)
-                late.continue_token = encode_token(_NOW, start)
+                late.continue_token = encode_continue_token(_NOW, start)
                 raise late from error
         wanted = parse_revision(options.revision, "invalid resource version: ")
         if wanted and (
             options.revision_match == "Exact" or (options.limit and not options.revision_match)
         ):
-            start = resource.prefix(selection.namespace)
-            return await self._list_at(cache, selection, wanted, start, options)
+            start = resource.key_prefix(selection.namespace)
+            return await self._list_at_revision(cache, selection, wanted, start, options)
         if options.revision == "":
-            wanted = await self._current()
+            wanted = await self._current_revision()
         elif not wanted:
             options = replace(options, limit=0)
-        await self.catch_up(wanted)
-        return _cached(cache, selection, cache.revision, options)
+        await self.wait_for_revision(wanted)
+        return _page_from_cache(cache, selection, cache.revision, options)
 
-    async def _current(self) -> int:
+    async def _current_revision(self) -> int:
         try:
-            return await self._revisions.current()
+            return await self._revisions.current_revision()
         except UnavailableError as error:
-            raise _away(error) from error
+            raise _store_unavailable_error(error) from error
 
     async def catch_up_to_now(self) -> None:
         """Wait until the caches contain every write acknowledged before the call."""
-        await self.catch_up(await self._current())
+        await self.wait_for_revision(await self._current_revision())
 
-    async def catch_up(self, revision: int) -> None:
+    async def wait_for_revision(self, revision: int) -> None:
         """Wait for the caches to reach `revision`.
 
         Raises:
             TimeoutStatusError: the caches did not reach it in time; the revision may be from the
                 future.
         """
-        if await self._feed.wait_for(revision, self._fresh_timeout_s):
+        if await self._feed.wait_for_revision(revision, self._fresh_timeout_s):
             return
         if not self._feed.synced.is_set():
             raise ServiceUnavailableError("the watch cache is not filled yet", retry_after_s=1)
@@ -229,24 +229,26 @@ class Reader:
             retry_after_s=1,
         )
 
-    async def _list_at(
+    async def _list_at_revision(
         self,
         cache: WatchCache,
         selection: Selection,
         revision: int,
         start: bytes,
         options: ListOptions,
-    ) -> Page:
+    ) -> ListPage:
         oldest = max(cache.floor, self._compacted.revision)
         if oldest <= revision <= cache.revision and self._feed.synced.is_set():
-            return _cached(cache, selection, revision, options, start)
-        end = prefix_end(cache.resource.prefix(selection.namespace))
-        found: list[Entry] = []
+            return _page_from_cache(cache, selection, revision, options, start)
+        end = prefix_end(cache.resource.key_prefix(selection.namespace))
+        found: list[CacheEntry] = []
         unread = size = 0
-        async with aclosing(self._pages_at(start, end, revision)) as stored:
+        async with aclosing(self._store_pages_at_revision(start, end, revision)) as stored:
             async for page in stored:
-                kvs = [kv for kv in page.kvs if cache.resource.owns(kv.key)]
-                entries = (cache.codec.entry(kv.key, kv.value, kv.mod_revision) for kv in kvs)
+                kvs = [kv for kv in page.kvs if cache.resource.owns_key(kv.key)]
+                entries = (
+                    cache.codec.decode_entry(kv.key, kv.value, kv.mod_revision) for kv in kvs
+                )
                 selected = [e for e in entries if selection.matches(e)]
                 found += selected
                 size += sum(len(e.object) for e in selected)
@@ -254,17 +256,17 @@ class Reader:
                 too_large = len(found) > 1 and 0 < options.most_bytes < size
                 if 0 < options.limit < len(found) or too_large:
                     break  # the next page has its first key
-        return _page(found, selection, revision, options, len(found) + unread)
+        return _build_page(found, selection, revision, options, len(found) + unread)
 
-    async def _pages_at(
+    async def _store_pages_at_revision(
         self, start: bytes, end: bytes, revision: int
     ) -> AsyncGenerator[RangeResult, None]:
         try:
-            async with aclosing(pages(self._store.range, start, end, revision)) as stored:
+            async with aclosing(iter_pages(self._store.range, start, end, revision)) as stored:
                 async for page in stored:
                     yield page
         except UnavailableError as error:
-            raise _away(error) from error
+            raise _store_unavailable_error(error) from error
         except CompactedError as error:
             raise ExpiredError(_REVISION_TOO_OLD) from error
         except FutureRevisionError as error:
@@ -283,69 +285,77 @@ class Reader:
 
         The watch ends when the client leaves, at its timeout, or when the cache is rebuilt.
         """
-        cache = self._cache(resource)
+        cache = self._cache_for(resource)
         selection = Selection(cache.codec, namespace, options.labels, options.fields)
         since = parse_revision(options.revision)
         loop = asyncio.get_running_loop()
         end = None if options.timeout_s is None else loop.time() + options.timeout_s
         if since and not options.send_initial_events:
-            if not await self._feed.wait_for(since, options.timeout_s):
+            if not await self._feed.wait_for_revision(since, options.timeout_s):
                 return  # what is to be told has not happened in the time
         else:
-            await self.catch_up(since if options.revision else await self._current())
-        cache = self._cache(resource)  # raises if a custom kind has gone meanwhile
-        watcher = _open(cache, selection, since, options)
-        timer = None if end is None else loop.call_at(end, _time_is_up, cache, watcher)
+            await self.wait_for_revision(
+                since if options.revision else await self._current_revision()
+            )
+        cache = self._cache_for(resource)  # raises if a custom kind has gone meanwhile
+        watcher = _open_watcher(cache, selection, since, options)
+        timer = None if end is None else loop.call_at(end, _end_watch_on_timeout, cache, watcher)
         try:
             while batch := await watcher.next_batch(push):
                 yield batch
         finally:
             if timer is not None:
                 timer.cancel()
-            cache.close(watcher)
+            cache.close_watcher(watcher)
 
-    def _cache(self, resource: Resource) -> WatchCache:
+    def _cache_for(self, resource: Resource) -> WatchCache:
         return self._caches[resource]
 
 
-def _away(error: UnavailableError) -> ServiceUnavailableError:
+def _store_unavailable_error(error: UnavailableError) -> ServiceUnavailableError:
     return ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1)
 
 
-def _open(cache: WatchCache, selection: Selection, since: int, options: WatchOptions) -> Watcher:
+def _open_watcher(
+    cache: WatchCache, selection: Selection, since: int, options: WatchOptions
+) -> Watcher:
     initial = options.send_initial_events
     if initial is False and not since:
         since = cache.revision
     if since and not initial:
         return cache.watch(selection, since, bookmarks=options.bookmarks)
-    return cache.watch_state(
+    return cache.watch_with_initial_events(
         selection, bookmarks=options.bookmarks, mark_end=bool(initial and options.bookmarks)
     )
 
 
-def _time_is_up(cache: WatchCache, watcher: Watcher) -> None:
+def _end_watch_on_timeout(cache: WatchCache, watcher: Watcher) -> None:
     """End a watch at its timeout, with a last BOOKMARK event if the client allows bookmarks."""
-    if watcher.bookmarks and not watcher.ended:
-        watcher.push([cache.bookmark()])
+    if watcher.bookmarks and not watcher.has_ended:
+        watcher.push([cache.bookmark_event()])
     watcher.end()
 
 
-def _cached(
+def _page_from_cache(
     cache: WatchCache, selection: Selection, revision: int, options: ListOptions, start: bytes = b""
-) -> Page:
+) -> ListPage:
     """Return a list page from the watch cache as of `revision`, beginning at the key `start`."""
     namespace = selection.namespace
     if revision < cache.changed:
-        past, count = cache.scan_at(revision, namespace, start)
-        return _page(past, selection, revision, options, count)
+        past, count = cache.scan_at_revision(revision, namespace, start)
+        return _build_page(past, selection, revision, options, count)
     most = options.limit + 1 if options.limit and selection.everything else None
     entries = cache.scan(namespace, start, most)
-    return _page(entries, selection, revision, options, cache.count(namespace, start))
+    return _build_page(entries, selection, revision, options, cache.count(namespace, start))
 
 
-def _page(
-    entries: Iterable[Entry], selection: Selection, revision: int, options: ListOptions, count: int
-) -> Page:
+def _build_page(
+    entries: Iterable[CacheEntry],
+    selection: Selection,
+    revision: int,
+    options: ListOptions,
+    count: int,
+) -> ListPage:
     """Return the selected entries that fit a list page, with a continue token if more follow.
 
     Args:
@@ -355,7 +365,7 @@ def _page(
         options: The most objects and bytes of a page; 0 is no limit.
         count: How many objects the namespace has from the beginning of the page on.
     """
-    selected: Iterable[Entry] = entries
+    selected: Iterable[CacheEntry] = entries
     if not selection.everything:
         selected = (e for e in entries if selection.matches(e))
     found = list(islice(selected, options.limit + 1 if options.limit else None))
@@ -365,10 +375,10 @@ def _page(
         within = next((taken for taken, size in enumerate(sizes) if size > options.most_bytes), fit)
         fit = min(fit, max(1, within))
     if len(found) <= fit:
-        return Page([e.object for e in found], revision)
-    token = encode_token(revision, found[fit].key)
+        return ListPage([e.object for e in found], revision)
+    token = encode_continue_token(revision, found[fit].key)
     remaining = count - fit if selection.everything else None
-    return Page([e.object for e in found[:fit]], revision, token, remaining)
+    return ListPage([e.object for e in found[:fit]], revision, token, remaining)
 
 
 def parse_revision(text: str, said: str = "") -> int:

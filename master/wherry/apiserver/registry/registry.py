@@ -13,35 +13,39 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.admission.connect import connect_options
 from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.feed import CacheFollower, Feed, Follower
-from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.cache.feed import CacheSubscriber, FeedSubscriber, StoreFeed
+from wherry.apiserver.cache.storage import CacheEntry
 from wherry.apiserver.registry import change, remove
-from wherry.apiserver.registry.allocator import ServiceAddresses, ServiceAllocator, first_address
-from wherry.apiserver.registry.compaction import Compacted, Compactor
+from wherry.apiserver.registry.allocator import (
+    ServiceAddresses,
+    ServiceAllocator,
+    kubernetes_service_ip,
+)
+from wherry.apiserver.registry.compaction import CompactedRevision, Compactor
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
-from wherry.apiserver.registry.custom.controller import DefinitionController
-from wherry.apiserver.registry.custom.conversion import Converter
-from wherry.apiserver.registry.custom.definitions import Caches, Changes, Definitions
+from wherry.apiserver.registry.custom.controller import CrdController
+from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
+from wherry.apiserver.registry.custom.definitions import CrdChangeSignal, CrdTracker, WatchCaches
 from wherry.apiserver.registry.custom.storage import ConvertingReader, ConvertingWriter
-from wherry.apiserver.registry.parts import EventLease, Parts
-from wherry.apiserver.registry.request import VIEWS, not_served
+from wherry.apiserver.registry.parts import EventLease, RegistryDependencies
+from wherry.apiserver.registry.request import VIEWS, not_served_error
 from wherry.apiserver.registry.subresources import scale
-from wherry.apiserver.registry.subresources.actions import act
-from wherry.apiserver.registry.subresources.token_request import TokenRequests
-from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.apiserver.registry.subresources.actions import perform_action
+from wherry.apiserver.registry.subresources.token_request import TokenRequestHandler
+from wherry.apiserver.tunnel.outbound import OutboundClient
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
-    Page,
+    ListPage,
     Push,
     WatchOptions,
-    Written,
+    WriteResult,
 )
 from wherry.client.api import PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
@@ -66,28 +70,28 @@ class Registry:
         rng: random.Random,
         config: RegistryConfig | None = None,
         catalogue: Catalogue | None = None,
-        outbound: Callable[["Registry", random.Random], Outbound] = Outbound,
+        outbound: Callable[["Registry", random.Random], OutboundClient] = OutboundClient,
         token_clock: Clock | None = None,
     ) -> None:
         self._rng = rng
         self.catalogue = catalogue or Catalogue()
         self.config = config or RegistryConfig()
-        self.caches = Caches(map(self._cache_of, self.catalogue.stored))
+        self.caches = WatchCaches(map(self._create_watch_cache, self.catalogue.stored_resources))
         services = ServiceAllocator(
             BUILT_IN[kinds.SERVICE],
             cidr=self.config.service_cidr,
             node_ports=self.config.node_ports,
-            reserved=(first_address(self.config.service_cidr), self.config.dns_ip),
+            reserved=(kubernetes_service_ip(self.config.service_cidr), self.config.dns_ip),
             rng=rng,
         )
-        followers: list[Follower] = [CacheFollower(cache) for cache in self.caches.values()]
-        compacted, changes = Compacted(), Changes()
+        followers: list[FeedSubscriber] = [CacheSubscriber(cache) for cache in self.caches.values()]
+        compacted, changes = CompactedRevision(), CrdChangeSignal()
         followers += [services.ips, services.ports, compacted, changes]
-        self.feed = Feed(store, followers, rng=rng)
+        self.feed = StoreFeed(store, followers, rng=rng)
         self.outbound = outbound(self, rng)
-        self.converter = converter = Converter(self.outbound, rng)
-        self._definitions = Definitions(
-            self.feed, changes, self.caches, self.catalogue, converter, self._cache_of
+        self.converter = converter = CustomResourceConverter(self.outbound, rng)
+        self._definitions = CrdTracker(
+            self.feed, changes, self.caches, self.catalogue, converter, self._create_watch_cache
         )
         self._reader = ConvertingReader(
             converter,
@@ -101,7 +105,7 @@ class Registry:
         self._compacted = compacted
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
         self.authorizer = Authorizer(self.caches)
-        self._parts = Parts(
+        self._parts = RegistryDependencies(
             clock=clock,
             rng=rng,
             caches=self.caches,
@@ -112,7 +116,7 @@ class Registry:
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
             event_lease=EventLease(store, clock, self.config.event_ttl_s),
-            tokens=TokenRequests(self.config.tokens, clock=token_clock or clock, rng=rng),
+            tokens=TokenRequestHandler(self.config.tokens, clock=token_clock or clock, rng=rng),
             root_ca=self.config.root_ca,
             namespace_content=self.config.namespace_content,
             catalogue=self.catalogue,
@@ -120,7 +124,7 @@ class Registry:
             converter=converter,
         )
 
-    def _cache_of(self, resource: Resource) -> WatchCache:
+    def _create_watch_cache(self, resource: Resource) -> WatchCache:
         return WatchCache(
             resource,
             ring_events=self.config.ring_events,
@@ -138,33 +142,33 @@ class Registry:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.feed.run())
-                tasks.create_task(self._tend_caches())
+                tasks.create_task(self._maintain_caches())
                 tasks.create_task(self._compactor.run())
                 tasks.create_task(self.outbound.run())
                 tasks.create_task(self._definitions.run())
-                tasks.create_task(DefinitionController(self._definitions, self._parts).run())
+                tasks.create_task(CrdController(self._definitions, self._parts).run())
         finally:
             for cache in self.caches.values():
                 cache.end_watches()
 
-    async def _tend_caches(self) -> None:
+    async def _maintain_caches(self) -> None:
         while True:
             await asyncio.sleep(self._rng.uniform(*self.config.bookmark_s))
             for cache in self.caches.values():
                 cache.send_bookmarks()
-                cache.forget(self._compacted.revision)
+                cache.compact_history(self._compacted.revision)
 
     # -- reading ----------------------------------------------------------------------------
 
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         raw = await self._reader.get(request.resource, request.namespace, request.name, revision)
         if request.subresource == "scale":
-            return orjson.dumps(scale.scale_of(request.resource, orjson.loads(raw)))
+            return orjson.dumps(scale.build_scale(request.resource, orjson.loads(raw)))
         if request.subresource not in VIEWS:
-            raise not_served(request, "get")
+            raise not_served_error(request, "get")
         return raw
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         return await self._reader.list(request.resource, request.namespace, options)
 
     def watch(
@@ -177,7 +181,7 @@ class Registry:
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
-    ) -> Entry | None:
+    ) -> CacheEntry | None:
         """Return an object from the watch cache, or None if the object does not exist.
 
         With `fresh`, or on a cache miss, the object is read from the store. Authentication uses
@@ -187,8 +191,8 @@ class Registry:
 
     # -- writing ----------------------------------------------------------------------------
 
-    async def _filled(self) -> Parts:
-        """Return the shared `Parts` once the watch caches are filled after a start.
+    async def _wait_until_synced(self) -> RegistryDependencies:
+        """Return the shared `RegistryDependencies` once the watch caches are filled after a start.
 
         Empty caches would hide every admission webhook and policy.
         """
@@ -198,25 +202,29 @@ class Registry:
 
     async def admit_connect(self, request: ApiRequest, target: str) -> None:
         """Run admission for an exec, attach, port-forward or proxy to the URL `target`."""
-        attempt = Attempt(Operation.CONNECT, request, connect_options(request, target))
-        await self._parts.admission.admit(attempt, await self._filled())
+        attempt = AdmissionAttempt(
+            AdmissionOperation.CONNECT, request, connect_options(request, target)
+        )
+        await self._parts.admission.admit(attempt, await self._wait_until_synced())
 
-    async def create(self, request: ApiRequest, obj: Object) -> Written:
+    async def create(self, request: ApiRequest, obj: Object) -> WriteResult:
         """Create an object, or act on a subresource; the registry may change `obj` in place."""
         if request.subresource:
-            return await act(await self._filled(), request, obj)
-        return await create(await self._filled(), request, obj)
+            return await perform_action(await self._wait_until_synced(), request, obj)
+        return await create(await self._wait_until_synced(), request, obj)
 
-    async def update(self, request: ApiRequest, obj: Object) -> Written:
-        return await change.update(await self._filled(), request, obj)
+    async def update(self, request: ApiRequest, obj: Object) -> WriteResult:
+        return await change.update(await self._wait_until_synced(), request, obj)
 
-    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        return await change.patch(await self._filled(), request, patch, patch_type)
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> WriteResult:
+        return await change.patch(await self._wait_until_synced(), request, patch, patch_type)
 
-    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        return await remove.delete(await self._filled(), request, options)
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> WriteResult:
+        return await remove.delete(await self._wait_until_synced(), request, options)
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
-    ) -> Page:
-        return await remove.delete_collection(await self._filled(), request, selection, options)
+    ) -> ListPage:
+        return await remove.delete_collection(
+            await self._wait_until_synced(), request, selection, options
+        )

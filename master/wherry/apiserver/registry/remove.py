@@ -10,14 +10,14 @@ from wherry.api import Object
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import POD
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import Current, Plan
+from wherry.apiserver.plan import CurrentObject, WritePlan
 from wherry.apiserver.registry import deletion
-from wherry.apiserver.registry.change import plan_of
-from wherry.apiserver.registry.parts import Parts, written
+from wherry.apiserver.registry.change import plan_update
+from wherry.apiserver.registry.parts import RegistryDependencies, to_write_result
 from wherry.apiserver.registry.request import check_delete_preconditions
-from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, Written
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, ListPage, WriteResult
 
 _DELETES_AT_ONCE = 64
 """How many objects of a collection are deleted concurrently, so that the store syncs once for
@@ -25,81 +25,83 @@ all. Each deletion has its own revision: a resuming watcher would miss the rest 
 
 
 async def delete(
-    parts: Parts, request: ApiRequest, options: DeleteOptions, *, listed: str = ""
-) -> Written:
+    parts: RegistryDependencies, request: ApiRequest, options: DeleteOptions, *, listed: str = ""
+) -> WriteResult:
     """Delete an object, or mark it for deletion if finalizers or a grace period hold it.
 
     If `listed` is a uid, an object of that name with another uid counts as not found.
     """
-    told = deletion.warnings(request.resource.kind, options)
+    told = deletion.deletion_warnings(request.resource.kind, options)
     request.warnings += [warning for warning in told if warning not in request.warnings]
 
     # The agent learns from the pod that its grace period is 0. So a pod that is deleted by force is
     # first stored with that mark, and then removed, as in Kubernetes. This is such a pod's uid.
     forced: str | None = None
 
-    async def transform(current: Current) -> Plan:
+    async def transform(current: CurrentObject) -> WritePlan:
         nonlocal forced
         old = current.decode()
         if listed and old["metadata"].get("uid") != listed:
             raise refusal.not_found(request.resource, request.name)
-        attempt = Attempt(Operation.DELETE, request, old=old, fresh=current.fresh, deletion=options)
+        attempt = AdmissionAttempt(
+            AdmissionOperation.DELETE, request, old=old, fresh=current.fresh, deletion=options
+        )
         await parts.admission.admit(attempt, parts)
         plan = plan_deletion(parts, request, old, old, current, options)
         forced = None
         if (
             plan.value is None
             and not request.dry_run
-            and deletion.may_run(request.resource.kind, old)
+            and deletion.pod_may_be_running(request.resource.kind, old)
         ):
             forced, meta = old["metadata"].get("uid", ""), dict(old["metadata"])
-            deletion.set_deadline(meta, 0, parts.clock.now())
-            return Plan(encode({**old, "metadata": meta}))
+            deletion.set_deletion_timestamp(meta, 0, parts.clock.now())
+            return WritePlan(encode({**old, "metadata": meta}))
         return plan
 
-    async def remove(current: Current) -> Plan:
+    async def remove(current: CurrentObject) -> WritePlan:
         old = current.decode()
         if old["metadata"].get("uid", "") != forced:
             raise refusal.not_found(request.resource, request.name)
-        return Plan(None)
+        return WritePlan(None)
 
-    done = written(await parts.writer.change(request, transform))
+    done = to_write_result(await parts.writer.update_or_delete(request, transform))
     if forced is not None:
         try:
-            return written(await parts.writer.change(request, remove))
+            return to_write_result(await parts.writer.update_or_delete(request, remove))
         except NotFoundError:  # the agent has seen the mark, and was faster
-            return Written(done.object, deleted=True)
+            return WriteResult(done.object, deleted=True)
     if not done.deleted or request.resource.kind != POD:
         return done
     # A pod that cannot run is removed in one write; the answer has the mark, as in Kubernetes.
     pod = orjson.loads(done.object)
-    deletion.set_deadline(pod["metadata"], 0, parts.clock.now())
-    return Written(orjson.dumps(pod), deleted=True)
+    deletion.set_deletion_timestamp(pod["metadata"], 0, parts.clock.now())
+    return WriteResult(orjson.dumps(pod), deleted=True)
 
 
 def plan_deletion(
-    parts: Parts,
+    parts: RegistryDependencies,
     request: ApiRequest,
     last: Object,
     old: Object,
-    current: Current,
+    current: CurrentObject,
     options: DeleteOptions,
-) -> Plan:
-    """Return the `Plan` that removes the object `old`, or marks it for deletion.
+) -> WritePlan:
+    """Return the `WritePlan` that removes the object `old`, or marks it for deletion.
 
     If the object is only marked, the mark is set on `last`: `old` with any last changes.
     """
     check_delete_preconditions(request, old, options)
     resource = request.resource
-    decision = deletion.decide(resource.kind, last, options, now=parts.clock.now())
-    if isinstance(decision, deletion.Mark):
-        return plan_of(resource, decision.object, old, current)
-    return Plan(None, also=parts.addresses.freed(resource, old))
+    decision = deletion.decide_deletion(resource.kind, last, options, now=parts.clock.now())
+    if isinstance(decision, deletion.MarkForDeletion):
+        return plan_update(resource, decision.object, old, current)
+    return WritePlan(None, also=parts.addresses.release_ops(resource, old))
 
 
 async def delete_collection(
-    parts: Parts, request: ApiRequest, selection: ListOptions, options: DeleteOptions
-) -> Page:
+    parts: RegistryDependencies, request: ApiRequest, selection: ListOptions, options: DeleteOptions
+) -> ListPage:
     """Delete the selected objects; one that vanishes meanwhile counts as deleted.
 
     An object that is created under a listed name meanwhile was not selected, and stays.
@@ -107,7 +109,7 @@ async def delete_collection(
     page = await parts.reader.list(request.resource, request.namespace, selection)
     todo = iter(page.items)
 
-    async def work() -> None:
+    async def delete_worker() -> None:
         for raw in todo:
             meta = orjson.loads(raw)["metadata"]
             one = replace(request, namespace=meta.get("namespace", ""), name=meta["name"])
@@ -119,17 +121,17 @@ async def delete_collection(
     try:
         async with asyncio.TaskGroup() as tasks:
             for _ in range(min(_DELETES_AT_ONCE, len(page.items))):
-                tasks.create_task(work())
+                tasks.create_task(delete_worker())
     except ExceptionGroup as failed:
         # Not `except*`: before Python 3.11.4 what is raised there is put into a group again.
         refused, failures = failed.split(StatusError)
         if refused is None or failures is not None:
             raise
-        raise _first(refused) from failed
+        raise _first_error(refused) from failed
     return page
 
 
-def _first(group: ExceptionGroup[StatusError]) -> StatusError:
+def _first_error(group: ExceptionGroup[StatusError]) -> StatusError:
     found: Any = group
     while isinstance(found, BaseExceptionGroup):
         found = found.exceptions[0]

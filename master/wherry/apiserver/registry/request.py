@@ -22,7 +22,7 @@ from wherry.apiserver.bodies.strategic import strategic_merge_patch
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, decode_delete_options
 from wherry.client.api import PatchType
 from wherry.kinds.rules import fields
-from wherry.kinds.schema import GVK, Problem, Refuse
+from wherry.kinds.schema import GVK, Refuse, TypeProblem
 from wherry.kinds.schema.scalar import json_type
 
 VIEWS = ("", "status", "approval", "ephemeralcontainers", "resize")
@@ -52,16 +52,16 @@ def check_delete_preconditions(request: ApiRequest, old: Object, options: Delete
     meta = old["metadata"]
     if (options.uid or "uid" in options.empty) and options.uid != meta["uid"]:
         gone = "The object might have been deleted and then recreated"
-        raise _precondition(request, "UID", options.uid, meta["uid"], gone)
+        raise _precondition_error(request, "UID", options.uid, meta["uid"], gone)
     stated = options.revision or "resourceVersion" in options.empty
     if stated and options.revision != meta["resourceVersion"]:
         changed = "The object might have been modified"
-        raise _precondition(
+        raise _precondition_error(
             request, "ResourceVersion", options.revision, meta["resourceVersion"], changed
         )
 
 
-def _precondition(
+def _precondition_error(
     request: ApiRequest, what: str, asked: str, actual: str, guess: str
 ) -> ConflictError:
     """Return the Conflict for a failed delete precondition, in Kubernetes' words."""
@@ -87,13 +87,15 @@ def check_subresource(request: ApiRequest) -> None:
     Raises:
         NotFoundError, MethodNotAllowedError: the subresource is unknown, or cannot be changed.
     """
-    if request.subresource and (request.served is None or request.subresource not in _CHANGEABLE):
-        raise not_served(request, "update")
+    if request.subresource and (
+        request.served_subresource is None or request.subresource not in _CHANGEABLE
+    ):
+        raise not_served_error(request, "update")
 
 
-def not_served(request: ApiRequest, verb: str) -> StatusError:
+def not_served_error(request: ApiRequest, verb: str) -> StatusError:
     """Return the 404 for an unknown subresource, or the 405 for a `verb` that it lacks."""
-    if request.served is None:
+    if request.served_subresource is None:
         return NotFoundError("the server could not find the requested resource")
     return MethodNotAllowedError(
         f"the server does not allow this method on the requested resource: {verb} "
@@ -101,7 +103,7 @@ def not_served(request: ApiRequest, verb: str) -> StatusError:
     )
 
 
-def _patch_object(patch: Any, said: str = "") -> Object:
+def _require_object_patch(patch: Any, said: str = "") -> Object:
     if not isinstance(patch, dict):
         raise BadRequestError(
             f"{said}json: cannot unmarshal {json_type(patch)} into Go value of type map[string]interface {{}}"
@@ -126,12 +128,14 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
             )
         case PatchType.STRATEGIC if request.subresource != "scale":
             return strategic_merge_patch(
-                old, _patch_object({} if patch is None else patch), request.resource.kind
+                old, _require_object_patch({} if patch is None else patch), request.resource.kind
             )
         case PatchType.MERGE | PatchType.STRATEGIC:
             if patch is None:
                 raise BadRequestError("Invalid JSON Patch")
-            merged: Object = merge_patch(old, _patch_object(patch, "error decoding patch: "))
+            merged: Object = merge_patch(
+                old, _require_object_patch(patch, "error decoding patch: ")
+            )
             if patch_type is PatchType.STRATEGIC:
                 # Kubernetes reads the result as a Scale whatever it says; Ansible names the Deployment.
                 return merged | {name: old[name] for name in ("apiVersion", "kind")}
@@ -140,13 +144,13 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
             raise UnsupportedMediaError("an apply cannot be handled as a plain patch")
 
 
-def refusal_of(made: Object, patch: Any, patch_type: PatchType) -> Refuse:
+def patch_error_builder(made: Object, patch: Any, patch_type: PatchType) -> Refuse:
     """Return the function that builds the 422 if the patched object `made` breaks the schema.
 
     The error quotes a strategic merge patch itself, and for other patches the result.
     """
 
-    def refuse(kind: Kind | GVK, problem: Problem) -> InvalidError:  # noqa: ARG001  (a Refuse)
+    def build_error(kind: Kind | GVK, problem: TypeProblem) -> InvalidError:  # noqa: ARG001  (a Refuse)
         why, value = problem.message, ""
         if patch_type is PatchType.STRATEGIC:
             why, value = problem.converted or why, go_value(patch)
@@ -155,4 +159,4 @@ def refusal_of(made: Object, patch: Any, patch_type: PatchType) -> Refuse:
         cause = fields.invalid("patch", value, why)
         return InvalidError(f' "" is invalid: patch: {cause.message}', causes=[cause])
 
-    return refuse
+    return build_error

@@ -29,7 +29,7 @@ class RevisionReader:
         self._asking = False
         self._waiting: list[asyncio.Future[_Told]] = []
 
-    async def current(self) -> int:
+    async def current_revision(self) -> int:
         """Return a revision not older than any write acknowledged before the call.
 
         Raises:
@@ -38,41 +38,41 @@ class RevisionReader:
         known = self._store.known_revision()
         if known:
             return known
-        told = await self._wait() if self._asking else None
+        told = await self._wait_for_shared_read() if self._asking else None
         if told is None:
-            return await self._ask()
+            return await self._read_from_store()
         if isinstance(told, UnavailableError):
             raise UnavailableError(str(told)) from told
         return told
 
-    async def _wait(self) -> _Told:
+    async def _wait_for_shared_read(self) -> _Told:
         waiter: asyncio.Future[_Told] = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
         try:
             return await waiter
         except asyncio.CancelledError:
             if not waiter.cancelled() and waiter.result() is None:
-                self._pass_on()  # was told to ask, and cannot
+                self._wake_next_reader()  # was told to ask, and cannot
             raise
 
-    async def _ask(self) -> int:
+    async def _read_from_store(self) -> int:
         self._asking = True
         asking_too, self._waiting = self._waiting, []
         try:
             revision = (await self._store.range(_QUESTION)).revision
         except UnavailableError as error:
-            _tell(asking_too, error)
+            _resolve_waiters(asking_too, error)
             raise
         except BaseException:
             self._waiting[:0] = asking_too
             raise
         else:
-            _tell(asking_too, revision)
+            _resolve_waiters(asking_too, revision)
             return revision
         finally:
-            self._pass_on()
+            self._wake_next_reader()
 
-    def _pass_on(self) -> None:
+    def _wake_next_reader(self) -> None:
         """Wake the next waiting reader, if there is one, to send the next request."""
         self._waiting = [waiter for waiter in self._waiting if not waiter.done()]
         self._asking = bool(self._waiting)
@@ -80,7 +80,7 @@ class RevisionReader:
             self._waiting.pop(0).set_result(None)
 
 
-def _tell(waiters: list[asyncio.Future[_Told]], told: _Told) -> None:
+def _resolve_waiters(waiters: list[asyncio.Future[_Told]], told: _Told) -> None:
     for waiter in waiters:
         if not waiter.done():
             waiter.set_result(told)

@@ -1,4 +1,4 @@
-"""`Versions`: converts objects whose kind is stored in another API version.
+"""`VersionConvertingVerbs`: converts objects whose kind is stored in another API version.
 
 A request's object is checked against the schema of its own version, converted and given to the
 registry; the answer is converted back. A patch belongs to the version that it was sent to, so it is
@@ -25,16 +25,16 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_types
-from wherry.apiserver.registry.request import apply_patch, refusal_of
+from wherry.apiserver.registry.request import apply_patch, patch_error_builder
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
-    Page,
+    ListPage,
     Push,
     Verbs,
     WatchOptions,
-    Written,
+    WriteResult,
 )
 from wherry.client.api import PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
@@ -46,7 +46,7 @@ _ATTEMPTS = 8
 and write."""
 
 
-class Versions:
+class VersionConvertingVerbs:
     """Wraps the registry's `Verbs`, converting built-in kinds to and from their stored version."""
 
     def __init__(self, verbs: Verbs, *, clock: Clock) -> None:
@@ -56,27 +56,31 @@ class Versions:
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         if request.resource.kind == kinds.COMPONENT_STATUS:
             found = [
-                raw for shown, raw in (await self._components(request))[0] if shown == request.name
+                raw
+                for shown, raw in (await self._component_statuses(request))[0]
+                if shown == request.name
             ]
             if not found:
                 raise refusal.not_found(request.resource, request.name)
             return found[0]
-        stored, conversion = _stored(request)
+        stored, conversion = _to_stored_request(request)
         raw = await self._verbs.get(stored, revision)
-        return conversion.shown(raw) if conversion else raw
+        return conversion.to_served_json(raw) if conversion else raw
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         if request.resource.kind == kinds.COMPONENT_STATUS:
-            components, revision = await self._components(request)
-            return Page([raw for _, raw in components], revision)
-        stored, conversion = _stored(request)
+            components, revision = await self._component_statuses(request)
+            return ListPage([raw for _, raw in components], revision)
+        stored, conversion = _to_stored_request(request)
         if conversion is None:
             return await self._verbs.list(stored, options)
-        options = replace(options, fields=conversion.stored_fields(options.fields))
+        options = replace(options, fields=conversion.to_stored_selector(options.fields))
         page = await self._verbs.list(stored, options)
-        return replace(page, items=[conversion.shown(raw) for raw in page.items])
+        return replace(page, items=[conversion.to_served_json(raw) for raw in page.items])
 
-    async def _components(self, request: ApiRequest) -> tuple[Sequence[tuple[str, bytes]], int]:
+    async def _component_statuses(
+        self, request: ApiRequest
+    ) -> tuple[Sequence[tuple[str, bytes]], int]:
         leases = ApiRequest("list", BUILT_IN[kinds.LEASE], NAMESPACE, user=request.user)
         page = await self._verbs.list(leases, ListOptions())
         found = component_statuses(map(orjson.loads, page.items), now=self._clock.now())
@@ -85,13 +89,13 @@ class Versions:
     def watch(
         self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        stored, conversion = _stored(request)
+        stored, conversion = _to_stored_request(request)
         if conversion is None:
             return self._verbs.watch(stored, options, push)
-        options = replace(options, fields=conversion.stored_fields(options.fields))
-        return _shown_events(self._verbs.watch(stored, options), conversion)
+        options = replace(options, fields=conversion.to_stored_selector(options.fields))
+        return _convert_events(self._verbs.watch(stored, options), conversion)
 
-    async def create(self, request: ApiRequest, obj: Object) -> Written:
+    async def create(self, request: ApiRequest, obj: Object) -> WriteResult:
         if request.resource.kind == kinds.BINDING:
             pod = check_types(request, obj)["metadata"].get("name") or request.name
             if not pod:
@@ -100,39 +104,39 @@ class Versions:
                 request, resource=BUILT_IN[kinds.POD], name=pod, subresource="binding"
             )
             return await self._verbs.create(binding, obj)
-        stored, conversion = _stored(request)
+        stored, conversion = _to_stored_request(request)
         if conversion is None:
             return await self._verbs.create(stored, obj)
-        made = conversion.stored_object(check_types(request, obj))
-        _refuse(
+        made = conversion.to_stored_object(check_types(request, obj))
+        _validate_for_version(
             msgspec.structs.replace(stored, name=made["metadata"].get("name", "")),
             conversion, made, None,
         )  # fmt: skip
-        return _shown(await self._verbs.create(stored, made), conversion)
+        return _convert_result(await self._verbs.create(stored, made), conversion)
 
-    async def update(self, request: ApiRequest, obj: Object) -> Written:
-        stored, conversion = _stored(request)
+    async def update(self, request: ApiRequest, obj: Object) -> WriteResult:
+        stored, conversion = _to_stored_request(request)
         if conversion is None:
             return await self._verbs.update(stored, obj)
-        made = conversion.stored_object(check_types(request, obj))
+        made = conversion.to_stored_object(check_types(request, obj))
         if conversion.refused is not None:
-            written = await self._checked_update(stored, conversion, made)
+            written = await self._validate_and_update(stored, conversion, made)
         else:
             written = await self._verbs.update(stored, made)
-        return _shown(written, conversion)
+        return _convert_result(written, conversion)
 
-    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        stored, conversion = _stored(request)
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> WriteResult:
+        stored, conversion = _to_stored_request(request)
         if conversion is None or patch_type is PatchType.APPLY:
             written = await self._verbs.patch(stored, patch, patch_type)
-            return _shown(written, conversion) if conversion else written
+            return _convert_result(written, conversion) if conversion else written
         whole = msgspec.structs.replace(request, subresource="")
         for attempt in range(_ATTEMPTS):
             old = orjson.loads(await self.get(whole))
             new = apply_patch(request, old, patch, patch_type)
             revision = old["metadata"]["resourceVersion"]
             stated = (new.get("metadata") or {}).get("resourceVersion") == revision
-            new = check_types(request, new, refusal_of(new, patch, patch_type))
+            new = check_types(request, new, patch_error_builder(new, patch, patch_type))
             try:
                 return await self.update(request, new)
             except ConflictError:
@@ -140,9 +144,9 @@ class Versions:
                     raise
         raise AssertionError("the last attempt returns or raises")
 
-    async def _checked_update(
+    async def _validate_and_update(
         self, request: ApiRequest, conversion: Conversion, stored: Object
-    ) -> Written:
+    ) -> WriteResult:
         """Validate an update by the requested API version's rules, then write it.
 
         The write is conditional on the resourceVersion that the validation read.
@@ -156,7 +160,7 @@ class Versions:
             if old is not None and pinned:
                 meta["resourceVersion"] = old["metadata"]["resourceVersion"]
             new = stored | {"metadata": meta}
-            _refuse(request, conversion, new, old)
+            _validate_for_version(request, conversion, new, old)
             try:
                 return await self._verbs.update(request, new)
             except ConflictError:
@@ -164,23 +168,23 @@ class Versions:
                     raise
         raise AssertionError("the last attempt returns or raises")
 
-    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        stored, conversion = _stored(request)
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> WriteResult:
+        stored, conversion = _to_stored_request(request)
         written = await self._verbs.delete(stored, options)
-        return _shown(written, conversion) if conversion else written
+        return _convert_result(written, conversion) if conversion else written
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
-    ) -> Page:
-        stored, conversion = _stored(request)
+    ) -> ListPage:
+        stored, conversion = _to_stored_request(request)
         if conversion is None:
             return await self._verbs.delete_collection(stored, selection, options)
-        selection = replace(selection, fields=conversion.stored_fields(selection.fields))
+        selection = replace(selection, fields=conversion.to_stored_selector(selection.fields))
         page = await self._verbs.delete_collection(stored, selection, options)
-        return replace(page, items=[conversion.shown(raw) for raw in page.items])
+        return replace(page, items=[conversion.to_served_json(raw) for raw in page.items])
 
 
-def _stored(request: ApiRequest) -> tuple[ApiRequest, Conversion | None]:
+def _to_stored_request(request: ApiRequest) -> tuple[ApiRequest, Conversion | None]:
     """Return the request for the stored version, and the conversion to the requested version."""
     resource = request.resource
     if resource.stored_as is None:
@@ -195,7 +199,9 @@ def _stored(request: ApiRequest) -> tuple[ApiRequest, Conversion | None]:
     return stored, resource.conversion
 
 
-def _refuse(request: ApiRequest, conversion: Conversion, new: Object, old: Object | None) -> None:
+def _validate_for_version(
+    request: ApiRequest, conversion: Conversion, new: Object, old: Object | None
+) -> None:
     """Validate an object by the rules that only the requested API version has.
 
     The registry applies the rules of the stored version.
@@ -211,13 +217,15 @@ def _refuse(request: ApiRequest, conversion: Conversion, new: Object, old: Objec
         raise refusal.invalid(request.resource, request.name, causes)
 
 
-def _shown(written: Written, conversion: Conversion) -> Written:
-    return Written(conversion.shown(written.object), written.created, written.deleted)
+def _convert_result(written: WriteResult, conversion: Conversion) -> WriteResult:
+    return WriteResult(conversion.to_served_json(written.object), written.created, written.deleted)
 
 
-async def _shown_events(
+async def _convert_events(
     events: AsyncIterator[Sequence[WatchEvent]], conversion: Conversion
 ) -> AsyncIterator[Sequence[WatchEvent]]:
     async with aclosing(cast("Any", events)) as batches:
         async for batch in batches:
-            yield [replace(event, object=conversion.shown(event.object)) for event in batch]
+            yield [
+                replace(event, object=conversion.to_served_json(event.object)) for event in batch
+            ]

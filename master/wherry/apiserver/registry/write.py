@@ -23,14 +23,15 @@ from wherry.api.errors import (
 from wherry.api.kinds import LEASE
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.plan import Current, Guard, Plan, Stale, Transform
-from wherry.apiserver.registry.author import stamp
-from wherry.apiserver.registry.essential import is_essential
-from wherry.apiserver.registry.read import Reader
+from wherry.apiserver.plan import CurrentObject, StaleEncryptedValue, Transform, TxnGuard, WritePlan
+from wherry.apiserver.registry.author import author_put_op
+from wherry.apiserver.registry.essential import is_allowed_when_store_full
+from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.resource import Resource
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
     KeyValue,
     LeaseNotFoundError,
@@ -39,7 +40,6 @@ from wherry.store.kv import (
     Range,
     RangeResult,
     Store,
-    Target,
     TxnResult,
 )
 from wherry.store.quota.space import ESSENTIAL
@@ -49,7 +49,7 @@ _ATTEMPTS = 100
 succeeded."""
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class WriteOutcome(msgspec.Struct, frozen=True):
     """The result of a write: the stored value, or with `deleted` the object's last value."""
 
     value: bytes
@@ -57,7 +57,7 @@ class Outcome(msgspec.Struct, frozen=True):
     deleted: bool = False
 
 
-class Writer:
+class StoreWriter:
     """Writes to the store; a dry run stops before the transaction.
 
     With `author_clock` each write also stores its time and user (`author.py`).
@@ -66,7 +66,7 @@ class Writer:
     def __init__(
         self,
         store: Store,
-        reader: Reader,
+        reader: RegistryReader,
         caches: dict[Resource, WatchCache],
         author_clock: Clock | None = None,
     ) -> None:
@@ -75,77 +75,87 @@ class Writer:
         self._reader = reader
         self._caches = caches
 
-    async def create(self, request: ApiRequest, make: Callable[[int], Awaitable[Plan]]) -> Outcome:
-        """Store a new object by the `Plan` that `make(attempt)` returns, retrying lost races.
+    async def create(
+        self, request: ApiRequest, make: Callable[[int], Awaitable[WritePlan]]
+    ) -> WriteOutcome:
+        """Store a new object by the `WritePlan` that `make(attempt)` returns, retrying lost races.
 
         Raises:
             AlreadyExistsError: an object of this name exists.
         """
-        resource, name, key = request.resource, request.name, request.key
+        resource, name, key = request.resource, request.name, request.store_key
         taken = partial(refusal.already_exists, resource, name)
-        absent = Guard(Compare(key, Target.CREATE, "=", 0), taken)
+        absent = TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
             plan = await make(attempt)
             if request.dry_run:
                 if await self._reader.find(key) is not None:
                     raise refusal.already_exists(resource, name)
-                return Outcome(plan.value or b"", 0)
+                return WriteOutcome(plan.value or b"", 0)
             try:
-                outcome = await self._perform(request, plan, [absent, *plan.guards])
+                outcome = await self._execute_plan(request, plan, [absent, *plan.guards])
             except InsufficientStorageError as error:
                 if await self._reader.find(key) is not None:  # as an agent expects at its start
                     raise taken() from error
                 raise
-            if isinstance(outcome, Outcome):
+            if isinstance(outcome, WriteOutcome):
                 return outcome
         raise InternalError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
 
-    async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
-        """Update or delete an object by the `Plan` from `transform`, retrying on conflicts.
+    async def update_or_delete(self, request: ApiRequest, transform: Transform) -> WriteOutcome:
+        """Update or delete an object by the `WritePlan` from `transform`, retrying on conflicts.
 
         Raises:
             NotFoundError: there is no such object.
             StatusError: `transform` refused the object as the store has it.
         """
-        resource, name, key = request.resource, request.name, request.key
-        current = self._believed(resource, key) or await self._fresh(resource, key, name)
+        resource, name, key = request.resource, request.name, request.store_key
+        current = self._current_from_cache(resource, key) or await self._current_from_store(
+            resource, key, name
+        )
         for _ in range(_ATTEMPTS):
             try:
                 plan = await transform(current)
             except StatusError:
                 if current.fresh:
                     raise
-                current = await self._fresh(resource, key, name)
+                current = await self._current_from_store(resource, key, name)
                 continue
             if request.dry_run or (plan.value == current.value and not current.stale):
                 if not current.fresh:
-                    current = await self._fresh(resource, key, name)
+                    current = await self._current_from_store(resource, key, name)
                     continue
                 value = current.value if plan.value is None else plan.value
-                return Outcome(value, current.revision, deleted=plan.value is None)
-            mine = Guard(Compare(key, Target.MOD, "=", current.revision))
-            outcome = await self._perform(request, plan, [mine, *plan.guards], last=current.value)
-            if isinstance(outcome, Outcome):
+                return WriteOutcome(value, current.revision, deleted=plan.value is None)
+            mine = TxnGuard(Compare(key, CompareTarget.MOD, "=", current.revision))
+            outcome = await self._execute_plan(
+                request, plan, [mine, *plan.guards], last=current.value
+            )
+            if isinstance(outcome, WriteOutcome):
                 return outcome
             if outcome is None:
                 raise refusal.not_found(resource, name)
-            current = _current(outcome)
+            current = _current_from_kv(outcome)
         raise ConflictError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
 
-    def _believed(self, resource: Resource, key: bytes) -> Current | None:
+    def _current_from_cache(self, resource: Resource, key: bytes) -> CurrentObject | None:
         entry = self._caches[resource].get(key)
-        return None if entry is None else Current(key, entry.value, entry.revision, fresh=False)
+        return (
+            None
+            if entry is None
+            else CurrentObject(key, entry.stored_value, entry.revision, fresh=False)
+        )
 
-    async def _fresh(self, resource: Resource, key: bytes, name: str) -> Current:
+    async def _current_from_store(self, resource: Resource, key: bytes, name: str) -> CurrentObject:
         kv = await self._reader.find(key)
         if kv is None:
             raise refusal.not_found(resource, name)
-        return _current(kv)
+        return _current_from_kv(kv)
 
-    async def _perform(
-        self, request: ApiRequest, plan: Plan, guards: Sequence[Guard], last: bytes = b""
-    ) -> Outcome | KeyValue | None:
-        """Run a plan's transaction, and return its `Outcome` if all guards held.
+    async def _execute_plan(
+        self, request: ApiRequest, plan: WritePlan, guards: Sequence[TxnGuard], last: bytes = b""
+    ) -> WriteOutcome | KeyValue | None:
+        """Run a plan's transaction, and return its `WriteOutcome` if all guards held.
 
         Otherwise return the object's current value for a retry, or None if the object does not
         exist.
@@ -155,9 +165,9 @@ class Writer:
             TimeoutStatusError: the store's answer was lost, and the outcome is unknown.
             InsufficientStorageError: the store is out of space.
         """
-        resource, name, key = request.resource, request.name, request.key
+        resource, name, key = request.resource, request.name, request.store_key
         compares = [guard.compare for guard in guards]
-        if is_essential(request, last, plan.value):
+        if is_allowed_when_store_full(request, last, plan.value):
             compares.append(ESSENTIAL)
         op: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
         puts = [guard.put for guard in guards if guard.put is not None]
@@ -169,18 +179,22 @@ class Writer:
         except LeaseNotFoundError as error:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
         except ValueError as error:  # etcd: "too many operations in txn request"
-            raise refusal.internal(str(error)) from error
+            raise refusal.internal_error(str(error)) from error
         except UnavailableError as error:
-            settled = await self._settle(key, plan)
+            settled = await self._resolve_lost_response(key, plan)
             if settled is None:
                 raise refusal.unknown_outcome(resource, name, error) from error
             return settled
         if answer.succeeded:
             deleted = plan.value is None
-            return Outcome(last if plan.value is None else plan.value, answer.revision, deleted)
-        states = dict(zip(keys, map(_first, answer.results), strict=True))
+            return WriteOutcome(
+                last if plan.value is None else plan.value, answer.revision, deleted
+            )
+        states = dict(zip(keys, map(_first_key_value, answer.results), strict=True))
         for guard in guards:
-            if guard.lost is not None and not _holds(guard.compare, states[guard.compare.key]):
+            if guard.lost is not None and not _compare_holds(
+                guard.compare, states[guard.compare.key]
+            ):
                 raise guard.lost()
         return states[key]
 
@@ -188,7 +202,7 @@ class Writer:
         self, request: ApiRequest, compares: list[Compare], success: list[Op], failure: list[Op]
     ) -> TxnResult:
         if self._author_clock is not None and request.resource.kind is not LEASE:
-            author = stamp(request, self._author_clock.now())
+            author = author_put_op(request, self._author_clock.now())
             try:
                 return await self._store.txn(compares, [author, *success], failure)
             except InsufficientStorageError:
@@ -197,8 +211,8 @@ class Writer:
                     raise
         return await self._store.txn(compares, success, failure)
 
-    async def _settle(self, key: bytes, plan: Plan) -> Outcome | None:
-        """Return a write's `Outcome` if it succeeded though the response was lost, else None.
+    async def _resolve_lost_response(self, key: bytes, plan: WritePlan) -> WriteOutcome | None:
+        """Return a write's `WriteOutcome` if it succeeded though the response was lost, else None.
 
         A stored object is recognised by its bytes, which contain the uid. A deletion is not
         recognised: another client's would look the same, and the caller reads again anyway.
@@ -208,22 +222,24 @@ class Writer:
         except ServiceUnavailableError:
             return None
         if kv is not None and kv.value == plan.value:
-            return Outcome(kv.value, kv.mod_revision)
+            return WriteOutcome(kv.value, kv.mod_revision)
         return None
 
 
-def _current(kv: KeyValue) -> Current:
-    return Current(kv.key, kv.value, kv.mod_revision, fresh=True, stale=isinstance(kv, Stale))
+def _current_from_kv(kv: KeyValue) -> CurrentObject:
+    return CurrentObject(
+        kv.key, kv.value, kv.mod_revision, fresh=True, stale=isinstance(kv, StaleEncryptedValue)
+    )
 
 
-def _first(result: object) -> KeyValue | None:
+def _first_key_value(result: object) -> KeyValue | None:
     if not isinstance(result, RangeResult):
         raise InternalError("the store returned an unexpected response to a read")
     return result.kvs[0] if result.kvs else None
 
 
-def _holds(compare: Compare, kv: KeyValue | None) -> bool:
+def _compare_holds(compare: Compare, kv: KeyValue | None) -> bool:
     """Tell whether a guard's create_revision or mod_revision equals that of `kv` (None: 0)."""
-    if compare.target is Target.CREATE:
+    if compare.target is CompareTarget.CREATE:
         return (kv.create_revision if kv else 0) == compare.operand
     return (kv.mod_revision if kv else 0) == compare.operand

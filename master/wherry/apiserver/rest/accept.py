@@ -18,7 +18,7 @@ METADATA_LIST = "PartialObjectMetadataList"
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 
 
-class Form(NamedTuple):
+class ResponseFormat(NamedTuple):
     """The response format that an Accept header asks for: JSON, YAML or protobuf, and the kind.
 
     `kind` is "" for the objects themselves, else a kind of meta.k8s.io such as Table.
@@ -33,8 +33,8 @@ class Form(NamedTuple):
     client that asked for it compares them with objects from which it has removed both."""
 
 
-OBJECT = Form()
-YAML = Form(yaml=True)
+OBJECT = ResponseFormat()
+YAML = ResponseFormat(yaml=True)
 _ANY = ("*/*", "application/*", "application/json")
 _YAML = ("application/yaml", "text/yaml", "application/x-yaml")
 _CONVERSION = ("as", "g", "v")
@@ -42,15 +42,15 @@ _VERSIONS = {"v1": META, "v1beta1": "meta.k8s.io/v1beta1"}
 
 
 @lru_cache(maxsize=256)
-def negotiate(accept: str) -> Form:
+def negotiate(accept: str) -> ResponseFormat:
     """Return the response format for an Accept header, by its order and its q values.
 
     Raises:
         NotAcceptableError: the header lists no format that is served.
     """
     protobuf = None
-    for media, parameters in _clauses(accept or "*/*"):
-        form = _shown_as(parameters)
+    for media, parameters in _parse_accept_clauses(accept or "*/*"):
+        form = _format_from_parameters(parameters)
         if form is None:
             continue
         if media in _ANY:
@@ -60,20 +60,20 @@ def negotiate(accept: str) -> Form:
         if media == PROTOBUF and form.kind != TABLE:
             protobuf = protobuf or form._replace(protobuf=True)
     if protobuf is None:
-        raise not_acceptable()
+        raise not_acceptable_error()
     return protobuf
 
 
-def _shown_as(parameters: dict[str, str]) -> Form | None:
+def _format_from_parameters(parameters: dict[str, str]) -> ResponseFormat | None:
     kind, group, version = (parameters.get(name, "") for name in _CONVERSION)
     if not (kind or group or version):
         return OBJECT
     known = kind in (TABLE, METADATA, METADATA_LIST) and version in _VERSIONS
-    return Form(kind, _VERSIONS[version]) if known and group == "meta.k8s.io" else None
+    return ResponseFormat(kind, _VERSIONS[version]) if known and group == "meta.k8s.io" else None
 
 
 @lru_cache(maxsize=256)
-def only_protobuf(accept: str) -> bool:
+def accepts_only_protobuf(accept: str) -> bool:
     """Tell whether protobuf is the only served format that an Accept header allows."""
     try:
         return negotiate(accept).protobuf
@@ -81,7 +81,7 @@ def only_protobuf(accept: str) -> bool:
         return False
 
 
-def not_acceptable() -> NotAcceptableError:
+def not_acceptable_error() -> NotAcceptableError:
     """Return the 406 error that lists JSON and YAML as the accepted media types."""
     return NotAcceptableError(
         "only the following media types are accepted: application/json, application/yaml"
@@ -89,14 +89,14 @@ def not_acceptable() -> NotAcceptableError:
 
 
 @lru_cache(maxsize=256)
-def accepts(accept: str, parameter: str, value: str) -> str | None:
+def accepted_version(accept: str, parameter: str, value: str) -> str | None:
     """Return the `v=` of the first JSON clause in `accept` whose `parameter` is `value`.
 
     Return None if there is no such clause, or a JSON clause without `parameter` comes first.
 
     For aggregated discovery: `as=APIGroupDiscoveryList;v=v2;g=apidiscovery.k8s.io`.
     """
-    for media, parameters in _clauses(accept):
+    for media, parameters in _parse_accept_clauses(accept):
         if media in _ANY and parameters.get(parameter) == value:
             return parameters.get("v", "")
         if media in _ANY and parameter not in parameters:
@@ -104,18 +104,18 @@ def accepts(accept: str, parameter: str, value: str) -> str | None:
     return None
 
 
-def check_plain(accept: str, resource: str) -> None:
+def reject_table_only_accept(accept: str, resource: str) -> None:
     """Raise `NotAcceptableError` if the Accept header allows only a Table.
 
     `resource` is the name, for the message, of a resource that has no Table form.
     """
-    if {parameters.get("as") for _, parameters in _clauses(accept)} == {TABLE}:
+    if {parameters.get("as") for _, parameters in _parse_accept_clauses(accept)} == {TABLE}:
         raise NotAcceptableError(
             f"the resource {resource} does not support being converted to a Table"
         )
 
 
-def _clauses(accept: str) -> list[tuple[str, dict[str, str]]]:
+def _parse_accept_clauses(accept: str) -> list[tuple[str, dict[str, str]]]:
     found: list[tuple[float, str, dict[str, str]]] = []
     for clause in accept.split(","):
         media, *rest = (part.strip() for part in clause.split(";"))
@@ -135,7 +135,7 @@ def media_type(content_type: str) -> str:
     return content_type.partition(";")[0].strip().lower() or "application/json"
 
 
-def patch_type(content_type: str) -> PatchType:
+def parse_patch_type(content_type: str) -> PatchType:
     """Return the `PatchType` that a Content-Type header names.
 
     Raises:

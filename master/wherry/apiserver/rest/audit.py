@@ -1,17 +1,17 @@
-"""Fills the audit log's `Record` from an HTTP request and its reply."""
+"""Fills the audit log's `AuditRecord` from an HTTP request and its reply."""
 
 from functools import partial
 from ipaddress import ip_address
 
-from wherry.apiserver.audit.event import Record
-from wherry.apiserver.filters import Filters
+from wherry.apiserver.audit.event import AuditRecord
+from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.rest.info import PROXY
 from wherry.http.message import JSON, Reply, Request, Response
 
 _MAX_PROXIES = 10
 
 
-def describe(record: Record, request: Request) -> None:
+def fill_audit_record(record: AuditRecord, request: Request) -> None:
     """Copy an HTTP request's audit ID, URI, user agent, source IPs and body to its audit record.
 
     Only the last source IP is certain: the others come from the client's X-Forwarded-For.
@@ -22,11 +22,11 @@ def describe(record: Record, request: Request) -> None:
     record.source_ips = (request.peer.address,)
     if "x-forwarded-for" in headers:
         forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MAX_PROXIES:]
-        record.source_ips = (*filter(_is_address, forwarded), *record.source_ips)
+        record.source_ips = (*filter(_is_ip_address, forwarded), *record.source_ips)
     record.body, record.content_type = request.body, headers.get("content-type", "")
 
 
-def log_reply(filters: Filters, record: Record, reply: Reply | None) -> None:
+def log_reply(filters: RequestFilters, record: AuditRecord, reply: Reply | None) -> None:
     """Write the audit event ResponseComplete; for a stream, ResponseStarted now and that later."""
     if record.asked.subresource == PROXY:
         record.body = b""  # what is proxied is no object of the API
@@ -39,7 +39,7 @@ def log_reply(filters: Filters, record: Record, reply: Reply | None) -> None:
         reply.ended = partial(filters.log, record, "ResponseComplete")
 
 
-def _is_address(text: str) -> bool:
+def _is_ip_address(text: str) -> bool:
     try:
         ip_address(text)
     except ValueError:

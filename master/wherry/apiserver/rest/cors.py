@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.http.message import Handler, Reply, Request, Response, Stream
+from wherry.http.message import Handler, Reply, Request, Response, StreamingResponse
 
 _HEADERS: Final = (
     ("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE, PATCH"),
@@ -45,7 +45,7 @@ def parse_origins(text: str) -> list[re.Pattern[str]]:
     return patterns
 
 
-class Cors:
+class CorsMiddleware:
     """Wraps an HTTP handler, adding CORS headers to the responses for allowed origins."""
 
     def __init__(self, handler: Handler, origins: Sequence[re.Pattern[str]]) -> None:
@@ -61,6 +61,6 @@ class Cors:
         if request.method == "OPTIONS":
             return Response(204, b"", "", allowed)
         reply = await self._handler(request)
-        if isinstance(reply, Response | Stream):
+        if isinstance(reply, Response | StreamingResponse):
             reply.headers = [*reply.headers, *allowed]
         return reply

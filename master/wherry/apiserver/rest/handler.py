@@ -20,34 +20,68 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnauthorizedError,
 )
-from wherry.apiserver.access.authentication.certified import Certified
-from wherry.apiserver.access.gate import Gate, authorize, bearer, selected, websocket_bearer
-from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.gate import (
+    AuthGate,
+    parse_bearer_token,
+    require_authorized,
+    websocket_bearer_token,
+    with_field_selector,
+)
+from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.aggregator import Aggregator
-from wherry.apiserver.audit.event import Record
+from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.bodies.decode import decode_object
-from wherry.apiserver.filters import Filters
-from wherry.apiserver.metrics import Metrics, address_of
-from wherry.apiserver.registry.managed import of_review
+from wherry.apiserver.filters import RequestFilters
+from wherry.apiserver.metrics import RequestMetrics, resource_labels
+from wherry.apiserver.registry.managed import with_review_managed_fields
 from wherry.apiserver.rest import protobuf
-from wherry.apiserver.rest.accept import check_plain, negotiate, not_acceptable, only_protobuf
-from wherry.apiserver.rest.audit import describe, log_reply
-from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
-from wherry.apiserver.rest.history import OwnRoutes, target_of, without_time
-from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, request_info, request_of
-from wherry.apiserver.rest.objects import Objects
-from wherry.apiserver.rest.query import list_options, manager_of
-from wherry.apiserver.rest.render import indented, is_for_people, warning_headers, with_newline
+from wherry.apiserver.rest.accept import (
+    accepts_only_protobuf,
+    negotiate,
+    not_acceptable_error,
+    reject_table_only_accept,
+)
+from wherry.apiserver.rest.audit import fill_audit_record, log_reply
+from wherry.apiserver.rest.documents import HEALTH, PUBLIC, NonResourceHandler
+from wherry.apiserver.rest.history import (
+    HistoryAndRaftHandler,
+    parse_history_route,
+    strip_history_prefix,
+)
+from wherry.apiserver.rest.info import (
+    PROXY,
+    READS,
+    STREAMS,
+    PathParser,
+    build_api_request,
+    request_info,
+)
+from wherry.apiserver.rest.objects import ResourceHandler
+from wherry.apiserver.rest.query import manager_from_user_agent, parse_list_options
+from wherry.apiserver.rest.render import (
+    wants_pretty_json,
+    warning_headers,
+    with_indented_json,
+    with_newline,
+)
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
-from wherry.apiserver.tunnel.proxy.handler import Proxies
+from wherry.apiserver.tunnel.proxy.handler import ProxyHandler
 from wherry.apiserver.tunnel.streams import PodStreams
-from wherry.apiserver.tunnel.usage import NodeUsage
-from wherry.apiserver.verbs import ANONYMOUS, ApiRequest, Attributes, User, Verbs, not_allowed
+from wherry.apiserver.tunnel.usage import ResourceMetricsApi
+from wherry.apiserver.verbs import (
+    ANONYMOUS,
+    ApiRequest,
+    RequestAttributes,
+    User,
+    Verbs,
+    method_not_allowed_error,
+)
 from wherry.http.connection import OUT_OF_TIME
 from wherry.http.message import (
     NO_CACHE,
     TEXT,
-    Query,
+    QueryParameters,
     Reply,
     Request,
     Response,
@@ -63,7 +97,7 @@ log = logging.getLogger(__name__)
 _METRICS = ("apis", metrics_kinds.GROUP, metrics_kinds.VERSION)
 _APPLY = "apply-patch"
 _CERTIFIED = "certified"
-_NOTHING = Attributes("")
+_NOTHING = RequestAttributes("")
 
 
 class RestHandler:
@@ -72,20 +106,20 @@ class RestHandler:
     def __init__(
         self,
         verbs: Verbs,
-        gate: Gate,
-        documents: Documents,
+        gate: AuthGate,
+        documents: NonResourceHandler,
         *,
         dialer: Dialer,
         clock: Clock,
-        metrics: Metrics,
+        metrics: RequestMetrics,
         catalogue: Catalogue,
         watch_s: Callable[[], float | None] = lambda: None,
         direct: Dialer | None = None,
         rng: Random | None = None,
-        filters: Filters | None = None,
+        filters: RequestFilters | None = None,
         admit_connect: Callable[[ApiRequest, str], Awaitable[None]] | None = None,
         aggregator: Aggregator | None = None,
-        own: OwnRoutes | None = None,
+        own: HistoryAndRaftHandler | None = None,
     ) -> None:
         """Put the parts of the REST API together.
 
@@ -106,30 +140,30 @@ class RestHandler:
             own: Answers `/history` and `/raft`; by default with 404.
         """
         self._gate = gate
-        self._filters = filters or Filters(gate)
+        self._filters = filters or RequestFilters(gate)
         self._admit_connect = admit_connect
         self._aggregator = aggregator
-        self._own = own or OwnRoutes(gate, metrics)
+        self._own = own or HistoryAndRaftHandler(gate, metrics)
         self._documents = documents
-        self._objects = Objects(verbs, clock, metrics, watch_s)
+        self._objects = ResourceHandler(verbs, clock, metrics, watch_s)
         self._streams = PodStreams(verbs, dialer, metrics, gate)
-        self._proxies = Proxies(verbs, dialer, direct or TcpDialer(), metrics, rng)
-        self._reviews = Reviews(gate, clock)
-        self._usage = NodeUsage(verbs, gate, dialer)
+        self._proxies = ProxyHandler(verbs, dialer, direct or TcpDialer(), metrics, rng)
+        self._reviews = ReviewHandler(gate, clock)
+        self._usage = ResourceMetricsApi(verbs, gate, dialer)
         self._clock = clock
         self._metrics = metrics
         self._catalogue = catalogue
-        self._paths = Paths(catalogue)
+        self._paths = PathParser(catalogue)
 
     async def __call__(self, http: Request) -> Reply:
         """Answer and audit one HTTP request; an API error becomes a Status response."""
-        record = Record(_NOTHING)
+        record = AuditRecord(_NOTHING)
         if not self._filters.audited:
-            return await self._answer(http, record)
-        describe(record, http)
+            return await self._handle_request(http, record)
+        fill_audit_record(record, http)
         reply = None
         try:
-            reply = await self._answer(http, record)
+            reply = await self._handle_request(http, record)
         except (asyncio.CancelledError, TimeoutError):
             record.code = TimeoutStatusError.code
             raise
@@ -138,23 +172,27 @@ class RestHandler:
             log_reply(self._filters, record, reply)
         return reply
 
-    async def _answer(self, http: Request, record: Record) -> Reply:
+    async def _handle_request(self, http: Request, record: AuditRecord) -> Reply:
         began = self._clock.monotonic()
-        http.target = without_time(http.target)
+        http.target = strip_history_prefix(http.target)
         path, _, raw_query = http.target.partition("?")
         parts = self._paths.split(path)
         request = seat = None
         served = binary = False
         reply: Reply
         try:
-            query = Query(raw_query)
-            target = target_of(http.method, parts, query)
-            request = self._parse(http, path, parts, query)
+            query = QueryParameters(raw_query)
+            target = parse_history_route(http.method, parts, query)
+            request = self._parse_request(http, path, parts, query)
             asked = request.attributes if request else request_info(http.method, parts, query)
-            record.asked = selected(asked, query.text("fieldSelector")) if raw_query else asked
+            record.asked = (
+                with_field_selector(asked, query.text("fieldSelector")) if raw_query else asked
+            )
             record.asked = target.asked if target else record.asked
-            user = await self._user(http) or self._anonymous(parts, record.asked)
-            seat = await self._filters.enter(record, user, http.header_lines, request)
+            user = await self._authenticate(http) or self._anonymous_user_if_allowed(
+                parts, record.asked
+            )
+            seat = await self._filters.begin_request(record, user, http.header_lines, request)
             served = request is not None
             if not (http.method in READS and parts in PUBLIC) and not (target and target.open):
                 self._filters.authorize(record, record.asked)
@@ -162,185 +200,204 @@ class RestHandler:
                 if request.subresource in STREAMS:
                     # A WebSocket begins with GET, and a role that only reads must not run commands.
                     self._filters.authorize(record, replace(asked, verb="create"))
-                binary = _is_binary(request, http)
-                reply = await self._perform(request, http, query)
+                binary = _needs_protobuf(request, http)
+                reply = await self._dispatch_resource_request(request, http, query)
             elif target is not None:
-                async with _allotted(query):
-                    reply = await self._own.answer(parts, target, http, query, record.acts_as)
-            elif self._paths.route(path, parts) is not None:
-                raise not_allowed()
+                async with _request_timeout(query):
+                    reply = await self._own.handle_request(
+                        parts, target, http, query, record.effective_user
+                    )
+            elif self._paths.find_route(path, parts) is not None:
+                raise method_not_allowed_error()
             else:
-                async with _allotted(query):
-                    reply = await self._other(parts, asked, http, query, record.acts_as)
+                async with _request_timeout(query):
+                    reply = await self._serve_other_paths(
+                        parts, asked, http, query, record.effective_user
+                    )
         except StatusError as error:
             record.status = error.to_status()
             # A client that renewed its certificate shows it on a new connection only.
             outdated = isinstance(error, UnauthorizedError) and http.peer.certificate is not None
             reply = status_response(error, close=outdated)
         finally:
-            self._filters.leave(seat)
+            self._filters.release_seat(seat)
         if binary:
-            reply = await protobuf.converted(reply)
+            reply = await protobuf.to_protobuf_reply(reply)
         if not isinstance(reply, Upgrade):
             warned = warning_headers(request.warnings) if request and request.warnings else ()
-            reply.headers = [*reply.headers, *warned, *self._filters.classified(seat)]
+            reply.headers = [*reply.headers, *warned, *self._filters.flow_control_headers(seat)]
         if path.startswith("/api") and record.asked.subresource != PROXY:
-            people = is_for_people(raw_query, http.headers.get("user-agent", ""))
-            reply = indented(reply) if people else with_newline(reply)
+            people = wants_pretty_json(raw_query, http.headers.get("user-agent", ""))
+            reply = with_indented_json(reply) if people else with_newline(reply)
         record.code = 101 if isinstance(reply, Upgrade) else reply.status
-        self._count(http, record, self._clock.monotonic() - began, served=served)
+        self._record_metrics(http, record, self._clock.monotonic() - began, served=served)
         return reply
 
-    def _count(self, http: Request, record: Record, seconds: float, *, served: bool) -> None:
+    def _record_metrics(
+        self, http: Request, record: AuditRecord, seconds: float, *, served: bool
+    ) -> None:
         """Count a request in the metrics; its resource is a label only if it is `served`."""
         asked = record.asked if served else _NOTHING
         verb = asked.verb if served else http.method.lower()
         if served and verb == "patch" and _APPLY in http.headers.get("content-type", ""):
             verb = "apply"
-        self._metrics.count("rest", verb, address_of(asked), record.code, seconds)
+        self._metrics.count_request("rest", verb, resource_labels(asked), record.code, seconds)
         if log.isEnabledFor(logging.DEBUG):
             path = http.target.partition("?")[0]
-            extra = {"user": record.acts_as.name, "seconds": seconds}
+            extra = {"user": record.effective_user.name, "seconds": seconds}
             log.debug("%s %s %d", http.method, path, record.code, extra=extra)
 
-    async def _user(self, http: Request) -> User | None:
+    async def _authenticate(self, http: Request) -> User | None:
         """Authenticate a request and return its user; None if it has no credentials.
 
         A client certificate's user is cached on the connection while the certificate is valid.
         """
         peer = http.peer
-        known: Certified | None = peer.cache.get(_CERTIFIED)
+        known: CertificateUser | None = peer.cache.get(_CERTIFIED)
         if known is not None and (left_s := known.until_s - self._clock.now()) >= 0:
-            self._metrics.certified(left_s)
+            self._metrics.observe_certificate_lifetime(left_s)
             return known.user
         given = http.headers.get("authorization")
-        token = bearer(given) if given else ""
+        token = parse_bearer_token(given) if given else ""
         if http.upgrade and not token:
-            token = websocket_bearer(http.headers.get("sec-websocket-protocol", ""))
+            token = websocket_bearer_token(http.headers.get("sec-websocket-protocol", ""))
         if not token and peer.certificate is None:
             return None
         user = await self._gate.authenticate(peer.certificate, token)
         if not token and peer.certificate is not None:
-            peer.cache[_CERTIFIED] = self._gate.certified(peer.certificate)
+            peer.cache[_CERTIFIED] = self._gate.certificate_user(peer.certificate)
         return user
 
-    def _anonymous(self, parts: tuple[str, ...], asked: Attributes) -> User:
+    def _anonymous_user_if_allowed(self, parts: tuple[str, ...], asked: RequestAttributes) -> User:
         """Return the anonymous user if the path is public or a role allows it; else raise 401."""
         if parts not in PUBLIC:
             try:
-                authorize(self._gate, ANONYMOUS, asked)
+                require_authorized(self._gate, ANONYMOUS, asked)
             except ForbiddenError:
                 raise UnauthorizedError("Unauthorized") from None
         return ANONYMOUS
 
-    def _parse(
-        self, http: Request, path: str, parts: tuple[str, ...], query: Query
+    def _parse_request(
+        self, http: Request, path: str, parts: tuple[str, ...], query: QueryParameters
     ) -> ApiRequest | None:
         """Return the `ApiRequest` for a path, or None if the resource or verb is not served.
 
         No error is raised here, because 404 and 405 must come after authorization.
         """
         try:
-            route = self._paths.route(path, parts)
-            return None if route is None else request_of(http.method, route, query)
+            route = self._paths.find_route(path, parts)
+            return None if route is None else build_api_request(http.method, route, query)
         except StatusError:
             return None
 
-    async def _perform(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _dispatch_resource_request(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         if request.resource.deprecated:
-            request.advise(request.resource.deprecated)
+            request.add_advisory_warning(request.resource.deprecated)
         if request.subresource == PROXY or request.subresource in STREAMS:
-            return await self._connect(request, http, query)
+            return await self._serve_connect(request, http, query)
         if request.verb == "watch" or request.subresource == "log":
-            return await self._stream(request, http, query)
+            return await self._serve_stream(request, http, query)
         if not query.text("timeout"):
             return await self._objects.perform(request, http, query)
-        async with _allotted(query):
+        async with _request_timeout(query):
             return await self._objects.perform(request, http, query)
 
-    async def _connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _serve_connect(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         if self._admit_connect is not None:
             await self._admit_connect(request, http.target)
         if request.subresource == PROXY:
             return await self._proxies.connect(request, http)
         return await self._streams.connect(request, http, query)
 
-    async def _stream(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _serve_stream(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         socket = None
         if http.upgrade and http.headers.get("upgrade", "").lower() == "websocket":
-            from wherry.apiserver.rest.websocket import WebSocket  # rarely needed
+            from wherry.apiserver.rest.websocket import WebSocketStream  # rarely needed
 
-            socket = WebSocket(http, watch=request.verb == "watch")
+            socket = WebSocketStream(http, watch=request.verb == "watch")
         if request.verb == "watch":
             reply = await self._objects.perform(request, http, query)
         else:
-            reply = await self._streams.log(request, query)
-        return reply if socket is None else socket.carry(reply)
+            reply = await self._streams.serve_log(request, query)
+        return reply if socket is None else socket.upgrade_reply(reply)
 
-    async def _other(
-        self, parts: Sequence[str], asked: Attributes, http: Request, query: Query, user: User
+    async def _serve_other_paths(
+        self,
+        parts: Sequence[str],
+        asked: RequestAttributes,
+        http: Request,
+        query: QueryParameters,
+        user: User,
     ) -> Reply:
         if self._aggregator and (forwarded := await self._aggregator.forward(parts, http, user)):
-            return await self._proxies.reply(forwarded, _NOTHING, http)
+            return await self._proxies.build_reply(forwarded, _NOTHING, http)
         reads = http.method in READS
-        if (row := self._review_row(parts)) is not None:
-            return await self._review(row, asked.namespace, http, query, user)
+        if (row := self._review_resource(parts)) is not None:
+            return await self._serve_review(row, asked.namespace, http, query, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
-            options = partial(list_options, query)
-            body = await self._usage.answer(parts[3:], http.method, options, user)
+            options = partial(parse_list_options, query)
+            body = await self._usage.handle_request(parts[3:], http.method, options, user)
             return Response(body=body, headers=[NO_CACHE])
         try:
-            answer = await self._documents.answer(parts, http, query)
+            answer = await self._documents.serve_path(parts, http, query)
         except NotFoundError:
             if parts[0] == "api" or (parts[0] == "apis" and GROUPS.issuperset(parts[1:2])):
                 raise
             return Response(404, b"404 page not found\n", TEXT, [NO_CACHE])
         if not reads and parts[0] not in HEALTH:
-            raise not_allowed()
+            raise method_not_allowed_error()
         return answer
 
-    def _review_row(self, parts: Sequence[str]) -> Resource | None:
+    def _review_resource(self, parts: Sequence[str]) -> Resource | None:
         """Return the review kind, such as TokenReview, at `/apis/G/V/[namespaces/NS/]PLURAL`."""
         namespaced = len(parts) == 6 and parts[3] == "namespaces"
         if parts[0] != "apis" or not (namespaced or len(parts) == 4):
             return None
-        row = self._catalogue.at(parts[1], parts[2], parts[-1], by="reviews")
+        row = self._catalogue.find_by_plural(parts[1], parts[2], parts[-1], by="reviews")
         return row if row is not None and row.kind.namespaced == namespaced else None
 
-    async def _review(
-        self, row: Resource, namespace: str, http: Request, query: Query, user: User
+    async def _serve_review(
+        self, row: Resource, namespace: str, http: Request, query: QueryParameters, user: User
     ) -> Reply:
         if http.method != "POST":
-            raise not_allowed()
-        check_plain(http.headers.get("accept", ""), row.kind.qualified)
+            raise method_not_allowed_error()
+        reject_table_only_accept(http.headers.get("accept", ""), row.kind.qualified)
         content_type = http.headers.get("content-type", "")
         decoded, _ = decode_object(http.body, content_type, row.kind)
         obj, _ = normalize(row.kind, decoded, "Ignore")
-        manager = query.text("fieldManager") or manager_of(http.headers.get("user-agent", ""))
-        obj = of_review(row.kind, obj, manager, now=self._clock.now())
-        answered = await self._reviews.answer(row.kind.kind, obj, user, namespace)
+        manager = query.text("fieldManager") or manager_from_user_agent(
+            http.headers.get("user-agent", "")
+        )
+        obj = with_review_managed_fields(row.kind, obj, manager, now=self._clock.now())
+        answered = await self._reviews.answer_review(row.kind.kind, obj, user, namespace)
         reply = Response(201, orjson.dumps(answered), headers=[NO_CACHE])
-        binary = only_protobuf(http.headers.get("accept", ""))
-        return await protobuf.converted(reply) if binary else reply
+        binary = accepts_only_protobuf(http.headers.get("accept", ""))
+        return await protobuf.to_protobuf_reply(reply) if binary else reply
 
 
-def _is_binary(request: ApiRequest, http: Request) -> bool:
+def _needs_protobuf(request: ApiRequest, http: Request) -> bool:
     """Tell whether the response must be protobuf, since the client accepts nothing else.
 
     Raises:
         NotAcceptableError: protobuf is required, but this response cannot be encoded in it.
     """
     accept = http.headers.get("accept", "")
-    if not only_protobuf(accept) or request.subresource in (PROXY, "log", *STREAMS):
+    if not accepts_only_protobuf(accept) or request.subresource in (PROXY, "log", *STREAMS):
         return False
     if http.upgrade:  # a WebSocket carries lines of JSON
-        raise not_acceptable()
-    protobuf.check(request.resource.kind, negotiate(accept))
+        raise not_acceptable_error()
+    protobuf.check_protobuf_supported(request.resource.kind, negotiate(accept))
     return True
 
 
 @asynccontextmanager
-async def _allotted(query: Query) -> AsyncIterator[None]:
+async def _request_timeout(query: QueryParameters) -> AsyncIterator[None]:
     """Limit the enclosed work to the request's `?timeout=`; the HTTP server has its own limit.
 
     Raises:

@@ -19,13 +19,15 @@ from collections.abc import Mapping
 from typing import Final
 
 from wherry.api.errors import NotFoundError
-from wherry.http.message import NO_CACHE, TEXT, Query, Response
+from wherry.http.message import NO_CACHE, TEXT, QueryParameters, Response
 
 PING: Final = "ping"
 _HEADERS: Final = [("X-Content-Type-Options", "nosniff"), NO_CACHE]
 
 
-def health(name: str, checks: Mapping[str, str], query: Query, warning: str = "") -> Response:
+def health_response(
+    name: str, checks: Mapping[str, str], query: QueryParameters, warning: str = ""
+) -> Response:
     """Return the response of `/healthz`, `/livez` or `/readyz` over all its checks.
 
     Args:
@@ -53,13 +55,13 @@ def health(name: str, checks: Mapping[str, str], query: Query, warning: str = ""
     if warned:
         lines.append(f"warn: {warning}")
     if failed:
-        return _text(500, "\n".join([*lines, f"{name} check failed", ""]))
+        return _text_response(500, "\n".join([*lines, f"{name} check failed", ""]))
     if not (warned or query.texts("verbose")):
-        return _text(200, "ok")
-    return _text(200, "\n".join([*lines, f"{name} check passed", ""]))
+        return _text_response(200, "ok")
+    return _text_response(200, "\n".join([*lines, f"{name} check passed", ""]))
 
 
-def indicators(checks: Mapping[str, str]) -> bytes:
+def render_sli_metrics(checks: Mapping[str, str]) -> bytes:
     """Return `/metrics/slis`: the present result of each check, for Prometheus."""
     name = "kubernetes_healthcheck"
     lines = [f"# HELP {name} 1 if a health check passes.", f"# TYPE {name} gauge"]
@@ -69,7 +71,7 @@ def indicators(checks: Mapping[str, str]) -> bytes:
     return "\n".join([*lines, ""]).encode()
 
 
-def single(check: str, checks: Mapping[str, str]) -> Response:
+def single_check_response(check: str, checks: Mapping[str, str]) -> Response:
     """Return the response for a single health check, as at `/readyz/etcd`.
 
     Raises:
@@ -78,9 +80,9 @@ def single(check: str, checks: Mapping[str, str]) -> Response:
     if check not in checks:
         raise NotFoundError("the server could not find the requested resource")
     if checks[check]:
-        return _text(500, "internal server error: reason withheld\n")
-    return _text(200, "ok")
+        return _text_response(500, "internal server error: reason withheld\n")
+    return _text_response(200, "ok")
 
 
-def _text(code: int, text: str) -> Response:
+def _text_response(code: int, text: str) -> Response:
     return Response(code, text.encode(), TEXT, _HEADERS)

@@ -1,4 +1,4 @@
-"""Converts method, path and query to an `ApiRequest`, or to `Attributes` alone. Pure.
+"""Converts method, path and query to an `ApiRequest`, or to `RequestAttributes` alone. Pure.
 
     /api/v1/pods                                    every namespace
     /api/v1/namespaces/NS/pods[/NAME[/SUBRESOURCE]]
@@ -20,8 +20,14 @@ from urllib.parse import unquote
 import msgspec
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.verbs import ApiRequest, Attributes, check_segment, check_served, not_allowed
-from wherry.http.message import Query, Request
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    RequestAttributes,
+    check_path_segment,
+    check_verb_is_served,
+    method_not_allowed_error,
+)
+from wherry.http.message import QueryParameters, Request
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 
@@ -41,10 +47,10 @@ _ONE: Final = r"/+api/v1/(?:namespaces/[^/]+/(?:pods|services)|nodes)/[^/]+"
 _STREAMED: Final = re.compile(rf"{_ONE}/(?:(?:attach|exec|log|portforward)/*$|proxy(?:/|$))")
 
 
-class Route(msgspec.Struct, frozen=True):
+class ResourceRoute(msgspec.Struct, frozen=True):
     """The resource, namespace, name and subresource in a URL path; name "" is the collection.
 
-    `Paths` shares one instance among requests.
+    `PathParser` shares one instance among requests.
     """
 
     resource: Resource
@@ -54,37 +60,37 @@ class Route(msgspec.Struct, frozen=True):
     watch: bool = False
 
 
-def split(path: str) -> tuple[str, ...]:
+def split_path(path: str) -> tuple[str, ...]:
     """Return the decoded segments of a path, without empty ones at its ends."""
     return tuple([unquote(part) for part in path.strip("/").split("/")])
 
 
-class Paths:
+class PathParser:
     """Parses URL paths into routes, with an LRU cache, since clients repeat the same paths."""
 
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
         self._version = catalogue.version
-        self._split = lru_cache(_REMEMBERED)(split)
+        self._split = lru_cache(_REMEMBERED)(split_path)
         self._parsed = lru_cache(_REMEMBERED)(self._parse)
 
     def split(self, path: str) -> tuple[str, ...]:
         """Split a URL path into decoded segments; short paths are cached."""
-        return self._split(path) if len(path) < _SHORT else split(path)
+        return self._split(path) if len(path) < _SHORT else split_path(path)
 
-    def route(self, path: str, parts: tuple[str, ...]) -> Route | None:
+    def find_route(self, path: str, parts: tuple[str, ...]) -> ResourceRoute | None:
         """Return the resource route of a path's segments, or None; short paths are cached."""
         if self._version != self._catalogue.version:  # routes would keep deleted kinds in memory
             self._version = self._catalogue.version
             self._parsed.cache_clear()
         return self._parsed(parts) if len(path) < _SHORT else self._parse(parts)
 
-    def _parse(self, parts: tuple[str, ...]) -> Route | None:
-        return parse(parts, self._catalogue)
+    def _parse(self, parts: tuple[str, ...]) -> ResourceRoute | None:
+        return parse_route(parts, self._catalogue)
 
 
-def parse(parts: Sequence[str], catalogue: Catalogue) -> Route | None:
-    """Return the `Route` for a URL path's segments; None if they name no served resource.
+def parse_route(parts: Sequence[str], catalogue: Catalogue) -> ResourceRoute | None:
+    """Return the `ResourceRoute` for a URL path's segments; None if they name no served resource.
 
     Raises:
         BadRequestError: a name cannot be one segment of a path.
@@ -101,21 +107,21 @@ def parse(parts: Sequence[str], catalogue: Catalogue) -> Route | None:
     namespace = ""
     if rest[0] == "namespaces" and len(rest) >= 3 and rest[2] not in NAMESPACE_SUBRESOURCES:
         namespace, rest = rest[1], rest[2:]
-        resource = catalogue.at(group, version, rest[0]) if namespace else None
+        resource = catalogue.find_by_plural(group, version, rest[0]) if namespace else None
     else:
-        resource = catalogue.at(group, version, rest[0])
+        resource = catalogue.find_by_plural(group, version, rest[0])
     if len(rest) > 3 and rest[2] == PROXY:
         rest = rest[:3]
     if resource is None or len(rest) > 3 or "" in rest:
         return None
     name, subresource = (*rest[1:], "", "")[:2]
-    check_segment("Namespace", namespace)
-    check_segment("Name", name)
-    route = Route(resource, namespace, name, subresource, watch)
-    return route if _exists(route) else None
+    check_path_segment("Namespace", namespace)
+    check_path_segment("Name", name)
+    route = ResourceRoute(resource, namespace, name, subresource, watch)
+    return route if _is_valid_route(route) else None
 
 
-def _exists(route: Route) -> bool:
+def _is_valid_route(route: ResourceRoute) -> bool:
     """Tell whether a route's namespace and subresource are valid for its resource."""
     namespaced = route.resource.kind.namespaced
     if namespaced != bool(route.namespace) and (route.name or route.namespace):
@@ -125,7 +131,7 @@ def _exists(route: Route) -> bool:
     return not route.subresource or route.resource.subresource(route.subresource) is not None
 
 
-def request_of(method: str, route: Route, query: Query) -> ApiRequest:
+def build_api_request(method: str, route: ResourceRoute, query: QueryParameters) -> ApiRequest:
     """Return the `ApiRequest` for an HTTP method on a route, with its Kubernetes verb.
 
     Raises:
@@ -134,29 +140,29 @@ def request_of(method: str, route: Route, query: Query) -> ApiRequest:
     if route.subresource == PROXY:  # OPTIONS has no verb, so only the verb `*` allows it
         verb = _PROXIED.get(method, "")
         return ApiRequest(verb, route.resource, route.namespace, route.name, PROXY)
-    verb = _verb(method, route, query)
+    verb = _verb_for_method(method, route, query)
     request = ApiRequest(verb, route.resource, route.namespace, route.name, route.subresource)
-    check_served(request)
+    check_verb_is_served(request)
     return request
 
 
-def _verb(method: str, route: Route, query: Query) -> str:
+def _verb_for_method(method: str, route: ResourceRoute, query: QueryParameters) -> str:
     if method in ("GET", "HEAD"):
         if route.watch or (not route.name and query.flag("watch")):
             return "watch"
         return "get" if route.name else "list"
     if method == "DELETE":
         if route.subresource:
-            raise not_allowed()
+            raise method_not_allowed_error()
         return "delete" if route.name else "deletecollection"
     if method == "POST" and bool(route.name) == bool(route.subresource):
         return "create"
     if method in _BY_METHOD and route.name:
         return _BY_METHOD[method]
-    raise not_allowed()
+    raise method_not_allowed_error()
 
 
-def request_info(method: str, parts: Sequence[str], query: Query) -> Attributes:
+def request_info(method: str, parts: Sequence[str], query: QueryParameters) -> RequestAttributes:
     """Return the attributes of a request that authorization checks, as upstream's RequestInfo.
 
     They are found without looking whether the resource exists or serves the verb, because a client
@@ -170,7 +176,7 @@ def request_info(method: str, parts: Sequence[str], query: Query) -> Attributes:
     prefix, *rest = parts
     if len(rest) < {"api": 2, "apis": 3}.get(prefix, len(parts)):
         verb = "get" if method in READS else method.lower()
-        return Attributes(verb, path="/" + "/".join(parts))
+        return RequestAttributes(verb, path="/" + "/".join(parts))
     group = rest.pop(0) if prefix == "apis" else ""
     version = rest.pop(0)
     watch = rest[0] == "watch" and len(rest) > 1
@@ -191,7 +197,7 @@ def request_info(method: str, parts: Sequence[str], query: Query) -> Attributes:
         verb = "get"
     elif method == "DELETE" and not name:
         verb = "deletecollection"
-    return Attributes(verb, group, version, resource, subresource, namespace, name)
+    return RequestAttributes(verb, group, version, resource, subresource, namespace, name)
 
 
 def is_long_running(request: Request) -> bool:
@@ -205,5 +211,5 @@ def is_long_running(request: Request) -> bool:
         return True
     if "watch=" in query:
         with suppress(BadRequestError):  # it is told so by its handler
-            return Query(query).flag("watch")
+            return QueryParameters(query).flag("watch")
     return _STREAMED.match(path) is not None

@@ -12,33 +12,53 @@ import orjson
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, InvalidError, MethodNotAllowedError, StatusError
 from wherry.api.objects import Decoder, Meta
-from wherry.apiserver.bodies.decode import decode_object, decode_options, decode_patch, strictly
-from wherry.apiserver.bodies.patch import operation_of, unknown_members
-from wherry.apiserver.long_work import computed, is_large
-from wherry.apiserver.metrics import Metrics
-from wherry.apiserver.rest.accept import OBJECT, TABLE, YAML, Form, negotiate, patch_type
+from wherry.apiserver.bodies.decode import (
+    as_strict_errors,
+    decode_object,
+    decode_options,
+    decode_patch,
+)
+from wherry.apiserver.bodies.patch import operation_index, unknown_members
+from wherry.apiserver.long_work import is_large, offload_if_long
+from wherry.apiserver.metrics import RequestMetrics
+from wherry.apiserver.rest.accept import (
+    OBJECT,
+    TABLE,
+    YAML,
+    ResponseFormat,
+    negotiate,
+    parse_patch_type,
+)
 from wherry.apiserver.rest.query import (
     add_write_options,
     check_selectors,
-    delete_options,
-    include_object,
-    list_options,
-    watch_options,
+    parse_delete_options,
+    parse_include_object,
+    parse_list_options,
+    parse_watch_options,
 )
 from wherry.apiserver.rest.render import (
     PIECE_BYTES,
     YAML_TYPE,
-    LiveLines,
+    WatchLineCache,
     WatchRenderer,
-    as_yaml,
-    collection,
     error_line,
-    pieces,
-    single,
+    render_list,
+    render_object,
+    split_event_batch,
+    to_yaml_async,
 )
-from wherry.apiserver.verbs import ApiRequest, Verbs, Written
+from wherry.apiserver.verbs import ApiRequest, Verbs, WriteResult
 from wherry.client.api import PatchType, WatchEvent
-from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response, Stream
+from wherry.http.message import (
+    JSON,
+    NO_CACHE,
+    QueryParameters,
+    Reply,
+    Request,
+    Response,
+    StreamingResponse,
+)
 from wherry.kinds.scale import SCALE_VIEW
 
 _CLIENT_GO = ") kubernetes/"
@@ -47,19 +67,23 @@ _NO_CACHE_ONLY = (NO_CACHE,)
 _decode_meta = Decoder(Meta)
 
 
-class Objects:
+class ResourceHandler:
     """Performs authorized REST requests on resources; every method may raise `StatusError`."""
 
     def __init__(
-        self, verbs: Verbs, clock: Clock, metrics: Metrics, watch_s: Callable[[], float | None]
+        self,
+        verbs: Verbs,
+        clock: Clock,
+        metrics: RequestMetrics,
+        watch_s: Callable[[], float | None],
     ) -> None:
         self._watch_s = watch_s
         self._verbs = verbs
         self._clock = clock
         self._metrics = metrics
-        self._live = LiveLines()
+        self._live = WatchLineCache()
 
-    async def perform(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def perform(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         """Perform a request by its verb; warnings are added to `request`, also on an error."""
         match request.verb:
             case "get":
@@ -70,18 +94,22 @@ class Objects:
                 return self._watch(request, http, query)
             case _:
                 try:
-                    return await self._change(request, http, query)
+                    return await self._serve_mutation(request, http, query)
                 except InvalidError:
                     request.warnings = [w for w in request.warnings if w not in request.if_valid]
                     raise
 
-    async def _change(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _serve_mutation(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         headers = http.headers
-        patch = patch_type(headers.get("content-type", "")) if request.verb == "patch" else None
+        patch = (
+            parse_patch_type(headers.get("content-type", "")) if request.verb == "patch" else None
+        )
         add_write_options(request, query, headers.get("user-agent", ""), patch=patch)
         match request.verb:
             case "create" | "update" | "patch":
-                return await self._write(request, http, query)
+                return await self._serve_write(request, http, query)
             case "delete":
                 return await self._delete(request, http, query)
             case "deletecollection":
@@ -89,76 +117,80 @@ class Objects:
             case _:
                 raise MethodNotAllowedError(f"verb {request.verb} is not served")
 
-    async def _get(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _get(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
         revision = query.text("resourceVersion")
         raw = await self._verbs.get(request, revision)
-        return await self._one(request, raw, form, query)
+        return await self._single_object_response(request, raw, form, query)
 
-    async def _list(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _list(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
         if not form.kind and _CLIENT_GO in http.headers.get("user-agent", ""):
             form = form._replace(bare=True)
         resource = request.resource
-        page = await self._verbs.list(request, list_options(query))
-        include = include_object(query, form)
-        body = await collection(resource, page, form, include=include, now=self._clock.now())
+        page = await self._verbs.list(request, parse_list_options(query))
+        include = parse_include_object(query, form)
+        body = await render_list(resource, page, form, include=include, now=self._clock.now())
         return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
-    def _watch(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    def _watch(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
         form = form._replace(yaml=False)  # events have no form in YAML
         resource = request.resource
-        options = watch_options(query)
+        options = parse_watch_options(query)
         if options.timeout_s is None:
             options = replace(options, timeout_s=self._watch_s())
         if request.name:  # the deprecated /watch/.../NAME
             name = re.sub(r"[\\,=]", r"\\\g<0>", request.name)
             options = replace(options, fields=f"metadata.name={name}")
         check_selectors(resource, options.labels, options.fields)
-        renderer = WatchRenderer(resource, form, include=include_object(query, form))
+        renderer = WatchRenderer(resource, form, include=parse_include_object(query, form))
 
-        def push(batch: Sequence[WatchEvent]) -> bool:
-            lines = self._live.lines(batch)
+        def push_batch(batch: Sequence[WatchEvent]) -> bool:
+            lines = self._live.lines_for_batch(batch)
             return len(lines) <= PIECE_BYTES and stream.push(lines)
 
-        events = self._verbs.watch(request, options, None if form.kind or form.protobuf else push)
-        stream = Stream(self._lines(request, events, renderer), headers=[NO_CACHE])
+        events = self._verbs.watch(
+            request, options, None if form.kind or form.protobuf else push_batch
+        )
+        stream = StreamingResponse(self._watch_lines(request, events, renderer), headers=[NO_CACHE])
         return stream
 
-    async def _lines(
+    async def _watch_lines(
         self,
         request: ApiRequest,
         events: AsyncIterator[Sequence[WatchEvent]],
         renderer: WatchRenderer,
     ) -> AsyncGenerator[bytes, None]:
-        self._metrics.opened("rest", request.attributes)
+        self._metrics.long_running_started("rest", request.attributes)
         try:
             async for batch in events:
-                for index, piece in enumerate(pieces(batch)):
+                for index, piece in enumerate(split_event_batch(batch)):
                     if index:
                         await asyncio.sleep(0)  # the first batch is a whole list
-                    yield renderer.lines(piece, now=self._clock.now())
+                    yield renderer.render_lines(piece, now=self._clock.now())
         except StatusError as error:
             yield error_line(error.to_status())
         finally:
-            self._metrics.closed("rest", request.attributes)
+            self._metrics.long_running_ended("rest", request.attributes)
             close = getattr(events, "aclose", None)
             if close is not None:
                 await close()
 
-    async def _write(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _serve_write(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
         if request.verb == "patch":
             written = await self._patch(request, http)
         else:
-            written = await self._put(request, http)
+            written = await self._create_or_update(request, http)
         code = 201 if request.verb == "create" or written.created else 200
-        return await self._one(request, written.object, form, query, code)
+        return await self._single_object_response(request, written.object, form, query, code)
 
-    async def _put(self, request: ApiRequest, http: Request) -> Written:
+    async def _create_or_update(self, request: ApiRequest, http: Request) -> WriteResult:
         resource = request.resource
-        part = request.served
+        part = request.served_subresource
         body_kind = part.body if part is not None else None
         decode = partial(
             decode_object,
@@ -167,35 +199,35 @@ class Objects:
             body_kind or resource.kind,
             field_validation=request.field_validation,
         )
-        obj, warnings = await computed(decode, long=is_large(http.body))
+        obj, warnings = await offload_if_long(decode, long=is_large(http.body))
         request.warnings.extend(warnings if request.field_validation != "Ignore" else ())
         if request.verb == "update":
             return await self._verbs.update(request, obj)
         return await self._verbs.create(request, obj)
 
-    async def _patch(self, request: ApiRequest, http: Request) -> Written:
-        kind = patch_type(http.headers.get("content-type", ""))
+    async def _patch(self, request: ApiRequest, http: Request) -> WriteResult:
+        kind = parse_patch_type(http.headers.get("content-type", ""))
         decode = partial(decode_patch, http.body, kind)
-        patch, found = await computed(decode, long=is_large(http.body))
+        patch, found = await offload_if_long(decode, long=is_large(http.body))
         if kind is PatchType.APPLY and found and request.field_validation == "Strict":
-            why = "; ".join(strictly(found))
+            why = "; ".join(as_strict_errors(found))
             raise BadRequestError(
                 f"error strict decoding YAML: error converting YAML to JSON: {why}"
             )
         if kind is PatchType.JSON:
             found = [f"json patch {each}" for each in [*found, *unknown_members(patch)]]
-            found.sort(key=operation_of)
+            found.sort(key=operation_index)
         request.warnings.extend(found if request.field_validation != "Ignore" else ())
         return await self._verbs.patch(request, patch, kind)
 
-    async def _delete(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _delete(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
-        options, request.dry_run = delete_options(query, _options_body(http))
+        options, request.dry_run = parse_delete_options(query, _delete_options_body(http))
         resource = request.resource
         written = await self._verbs.delete(request, options)
         if not written.deleted or resource.returns_deleted:
             code = 202 if options.cascading and not written.deleted else 200
-            return await self._one(request, written.object, form, query, code)
+            return await self._single_object_response(request, written.object, form, query, code)
         meta = _decode_meta(written.object).metadata
         details = {
             "name": meta.name or request.name,
@@ -211,33 +243,44 @@ class Objects:
             "details": {key: value for key, value in details.items() if value},
         }
         shown = YAML if form.yaml else OBJECT
-        return await _answer(200, orjson.dumps(status), shown)
+        return await _encode_response(200, orjson.dumps(status), shown)
 
-    async def _delete_collection(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def _delete_collection(
+        self, request: ApiRequest, http: Request, query: QueryParameters
+    ) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
-        options, request.dry_run = delete_options(query, _options_body(http))
+        options, request.dry_run = parse_delete_options(query, _delete_options_body(http))
         resource = request.resource
-        page = await self._verbs.delete_collection(request, list_options(query), options)
-        include = include_object(query, form)
-        body = await collection(resource, page, form, include=include, now=self._clock.now())
+        page = await self._verbs.delete_collection(request, parse_list_options(query), options)
+        include = parse_include_object(query, form)
+        body = await render_list(resource, page, form, include=include, now=self._clock.now())
         return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
-    async def _one(
-        self, request: ApiRequest, raw: bytes, form: Form, query: Query, code: int = 200
+    async def _single_object_response(
+        self,
+        request: ApiRequest,
+        raw: bytes,
+        form: ResponseFormat,
+        query: QueryParameters,
+        code: int = 200,
     ) -> Response:
         if not form.kind:
-            return await _answer(code, raw, form)
+            return await _encode_response(code, raw, form)
         resource = request.resource
         if request.subresource == "scale":
             resource = SCALE_VIEW
-        elif form.kind == TABLE and request.served is not None and request.served.body is not None:
+        elif (
+            form.kind == TABLE
+            and request.served_subresource is not None
+            and request.served_subresource.body is not None
+        ):
             form = OBJECT  # a TokenRequest: nobody has columns for it
-        include = include_object(query, form)
-        body = single(resource, raw, form, include=include, now=self._clock.now())
-        return await _answer(code, body, form)
+        include = parse_include_object(query, form)
+        body = render_object(resource, raw, form, include=include, now=self._clock.now())
+        return await _encode_response(code, body, form)
 
 
-def _options_body(http: Request) -> dict[str, Any]:
+def _delete_options_body(http: Request) -> dict[str, Any]:
     """Return the DeleteOptions sent with a DELETE; no body at all is common."""
     if not http.body:
         return {}
@@ -247,7 +290,7 @@ def _options_body(http: Request) -> dict[str, Any]:
     return value
 
 
-async def _answer(code: int, body: bytes, form: Form) -> Response:
+async def _encode_response(code: int, body: bytes, form: ResponseFormat) -> Response:
     if form.yaml:
-        return Response(code, await as_yaml(body), YAML_TYPE, _NO_CACHE_ONLY)
+        return Response(code, await to_yaml_async(body), YAML_TYPE, _NO_CACHE_ONLY)
     return Response(code, body, JSON, _NO_CACHE_ONLY)

@@ -6,18 +6,18 @@ from wherry.api.errors import BadRequestError, Cause, InvalidSelectorError
 from wherry.api.exchange import PatchType
 from wherry.api.selectors import parse_fields, parse_labels
 from wherry.apiserver.registry.read import parse_revision
-from wherry.apiserver.rest.accept import TABLE, Form
+from wherry.apiserver.rest.accept import TABLE, ResponseFormat
 from wherry.apiserver.verbs import (
     PRECONDITIONS,
     ApiRequest,
     DeleteOptions,
     ListOptions,
     WatchOptions,
-    check_options,
     decode_delete_options,
-    write_causes,
+    raise_if_invalid_options,
+    write_option_errors,
 )
-from wherry.http.message import Query
+from wherry.http.message import QueryParameters
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.schema.scalar import json_type
@@ -27,7 +27,7 @@ _UNKNOWN = "unknown"
 
 
 def add_write_options(
-    request: ApiRequest, query: Query, user_agent: str, *, patch: PatchType | None = None
+    request: ApiRequest, query: QueryParameters, user_agent: str, *, patch: PatchType | None = None
 ) -> None:
     """Set `dryRun`, `fieldManager`, `fieldValidation` and `force` on `request` from its query.
 
@@ -49,13 +49,13 @@ def add_write_options(
     elif patch is not None and query.texts("force"):
         wrong.append(fields.forbidden("force", "may not be specified for non-apply patch"))
     kind = f"{request.verb.removesuffix('collection').capitalize()}Options"
-    check_options(kind, [*wrong, *write_causes(manager, validation, dry_run)])
+    raise_if_invalid_options(kind, [*wrong, *write_option_errors(manager, validation, dry_run)])
     request.dry_run, request.force = bool(dry_run), force
-    request.field_manager = manager or manager_of(user_agent)
+    request.field_manager = manager or manager_from_user_agent(user_agent)
     request.field_validation = validation or "Warn"
 
 
-def manager_of(user_agent: str) -> str:
+def manager_from_user_agent(user_agent: str) -> str:
     """Return the default field manager's name: the User-Agent up to its first "/"."""
     name = user_agent.partition("/")[0]
     if not name.isprintable():
@@ -63,7 +63,7 @@ def manager_of(user_agent: str) -> str:
     return name[:128] or _UNKNOWN
 
 
-def include_object(query: Query, form: Form) -> str:
+def parse_include_object(query: QueryParameters, form: ResponseFormat) -> str:
     """Return the parameter `includeObject` of a table, "" for the default.
 
     Raises:
@@ -80,7 +80,7 @@ def include_object(query: Query, form: Form) -> str:
     return include
 
 
-def list_options(query: Query) -> ListOptions:
+def parse_list_options(query: QueryParameters) -> ListOptions:
     """Return the options of a list.
 
     Raises:
@@ -89,11 +89,11 @@ def list_options(query: Query) -> ListOptions:
     """
     limit = query.number("limit") or 0
     query.number("timeoutSeconds")  # of a watch, and an error here too where it is no number
-    wrong = _match_causes(query)
+    wrong = _validate_version_match(query)
     if query.texts("sendInitialEvents"):
         why = "sendInitialEvents is forbidden for list"
         wrong.append(fields.forbidden("sendInitialEvents", why))
-    check_options("ListOptions", wrong)
+    raise_if_invalid_options("ListOptions", wrong)
     return ListOptions(
         labels=query.text("labelSelector"),
         fields=query.text("fieldSelector"),
@@ -116,14 +116,14 @@ def check_selectors(resource: Resource, labels: str, fields: str) -> None:
     except InvalidSelectorError as error:
         raise BadRequestError(str(error)) from error
     for term in terms:
-        if not resource.selects(term.path):
-            raise BadRequestError(resource.unknown_field(term.path))
+        if not resource.supports_field_selector(term.path):
+            raise BadRequestError(resource.unknown_field_message(term.path))
 
 
 _MATCH = "resourceVersionMatch"
 
 
-def _match_causes(query: Query) -> list[Cause]:
+def _validate_version_match(query: QueryParameters) -> list[Cause]:
     match, revision = query.text(_MATCH), query.text("resourceVersion")
     wrong: list[Cause] = []
     if not match:
@@ -142,7 +142,7 @@ def _match_causes(query: Query) -> list[Cause]:
     return wrong
 
 
-def watch_options(query: Query) -> WatchOptions:
+def parse_watch_options(query: QueryParameters) -> WatchOptions:
     """Return the options of a watch.
 
     Raises:
@@ -153,7 +153,7 @@ def watch_options(query: Query) -> WatchOptions:
     initial = bool(query.texts("sendInitialEvents"))
     query.number("limit")  # of a list, and an error here too where it is no number
     timeout_s = query.number("timeoutSeconds")
-    check_options("ListOptions", _initial_causes(query, initial=initial))
+    raise_if_invalid_options("ListOptions", _validate_initial_events(query, initial=initial))
     parse_revision(query.text("resourceVersion"))
     return WatchOptions(
         labels=query.text("labelSelector"),
@@ -165,7 +165,7 @@ def watch_options(query: Query) -> WatchOptions:
     )
 
 
-def _initial_causes(query: Query, *, initial: bool) -> list[Cause]:
+def _validate_initial_events(query: QueryParameters, *, initial: bool) -> list[Cause]:
     match = query.text(_MATCH)
     if not (match or initial) and query.text("resourceVersion") in ("", "0"):
         match, initial = "NotOlderThan", True  # the defaults of a watch that begins with the state
@@ -195,7 +195,9 @@ _DELETE_FIELDS = {
 _CONDITION_FIELDS = {"uid": ("string", "types.UID"), "resourceVersion": ("string", "string")}
 
 
-def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, bool]:
+def parse_delete_options(
+    query: QueryParameters, body: dict[str, Any]
+) -> tuple[DeleteOptions, bool]:
     """Merge DeleteOptions from the body with those of the query; the body wins.
 
     If there is a body, `?resourceVersion=` is not a precondition: client-go selects a collection by
@@ -208,8 +210,8 @@ def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, b
         BadRequestError: a field has the wrong type.
         InvalidError: unknown propagation policy or dryRun.
     """
-    given = _typed(body, _DELETE_FIELDS, "DeleteOptions")
-    conditions = _typed(
+    given = _type_checked_fields(body, _DELETE_FIELDS, "DeleteOptions")
+    conditions = _type_checked_fields(
         given.get("preconditions", {}), _CONDITION_FIELDS, "Preconditions.preconditions"
     )
     for name in ("uid",) if body else PRECONDITIONS:
@@ -225,7 +227,9 @@ def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, b
     return decode_delete_options(given | {"preconditions": conditions, "dryRun": dry_run})
 
 
-def _typed(obj: dict[str, Any], types: dict[str, tuple[str, str]], struct: str) -> dict[str, Any]:
+def _type_checked_fields(
+    obj: dict[str, Any], types: dict[str, tuple[str, str]], struct: str
+) -> dict[str, Any]:
     """Return the non-null fields of DeleteOptions; refuse a wrong JSON type with Go's message."""
     given = {field: value for field, value in obj.items() if value is not None}
     for field, (wanted, go_type) in types.items():

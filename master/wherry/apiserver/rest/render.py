@@ -16,12 +16,12 @@ import yaml
 
 from wherry.api.errors import NotAcceptableError
 from wherry.api.kinds import Kind
-from wherry.apiserver.long_work import computed, is_large, portions
-from wherry.apiserver.rest.accept import METADATA, METADATA_LIST, TABLE, Form
-from wherry.apiserver.rest.table import META, row, table
-from wherry.apiserver.verbs import Page
+from wherry.apiserver.long_work import is_large, offload_if_long, split_into_batches
+from wherry.apiserver.rest.accept import METADATA, METADATA_LIST, TABLE, ResponseFormat
+from wherry.apiserver.rest.table import META, build_table, build_table_row
+from wherry.apiserver.verbs import ListPage
 from wherry.client.api import EventType, WatchEvent
-from wherry.http.message import JSON, Pieces, Reply, Response
+from wherry.http.message import JSON, PiecewiseBody, Reply, Response
 from wherry.kinds.resource import Resource
 
 YAML_TYPE = "application/yaml"
@@ -43,13 +43,13 @@ class _WithMetadata(msgspec.Struct):
 _metadata_of = msgspec.json.Decoder(_WithMetadata).decode
 
 
-def partial(raw: bytes, api_version: str = META) -> bytes:
+def render_partial_metadata(raw: bytes, api_version: str = META) -> bytes:
     """Return the PartialObjectMetadata of an object."""
     head = b'{"kind":"PartialObjectMetadata","apiVersion":"%b","metadata":' % api_version.encode()
     return b"%b%b}" % (head, bytes(_metadata_of(raw).metadata))
 
 
-def _bare_partial(raw: bytes) -> bytes:
+def _metadata_only_json(raw: bytes) -> bytes:
     return b'{"metadata":%b}' % bytes(_metadata_of(raw).metadata)
 
 
@@ -62,7 +62,7 @@ def to_yaml(raw: bytes) -> bytes:
 _DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
 
-def list_metadata(page: Page) -> dict[str, Any]:
+def list_metadata(page: ListPage) -> dict[str, Any]:
     """Return the ListMeta of a page."""
     metadata: dict[str, Any] = {"resourceVersion": str(page.revision)}
     if page.continue_token:
@@ -72,9 +72,9 @@ def list_metadata(page: Page) -> dict[str, Any]:
     return metadata
 
 
-async def collection(
-    resource: Resource, page: Page, form: Form, *, include: str, now: float
-) -> bytes | Pieces:
+async def render_list(
+    resource: Resource, page: ListPage, form: ResponseFormat, *, include: str, now: float
+) -> bytes | PiecewiseBody:
     """Render a list page as JSON or YAML in `form`, yielding to the event loop in between.
 
     `include` is the parameter `includeObject` of a Table.
@@ -84,11 +84,11 @@ async def collection(
     """
     metadata, kind, items = list_metadata(page), resource.kind, page.items
     if form.kind == METADATA:
-        raise _another(METADATA, f"a list ({_go_type(kind)}List)")
+        raise _wrong_form_error(METADATA, f"a list ({_go_type(kind)}List)")
     envelope: dict[str, Any] = {"kind": resource.list_kind, "apiVersion": kind.api_version}
     envelope |= {"metadata": metadata, "items": []}
     if form.kind == TABLE:
-        envelope = table(
+        envelope = build_table(
             resource,
             (),
             now=now,
@@ -98,56 +98,62 @@ async def collection(
             api_version=form.api_version,
         )
         shown = (now, include or _INCLUDE, form.api_version)
-        items = await _each(lambda raw: _encoded(row(resource, orjson.loads(raw), *shown)), items)
+        items = await _render_in_batches(
+            lambda raw: _encode_compactly(build_table_row(resource, orjson.loads(raw), *shown)),
+            items,
+        )
     elif form.kind == METADATA_LIST:
         envelope |= {"kind": METADATA_LIST, "apiVersion": form.api_version}
-        items = await _each(
-            _bare_partial if form.bare else lambda raw: partial(raw, form.api_version), items
+        items = await _render_in_batches(
+            _metadata_only_json
+            if form.bare
+            else lambda raw: render_partial_metadata(raw, form.api_version),
+            items,
         )
     elif form.bare and resource.custom is None:
         # Stored objects have both right after their metadata; a string would have the quotes escaped.
         head = b'},"apiVersion":"%b","kind":"%b"' % (kind.api_version.encode(), kind.kind.encode())
-        items = await _each(lambda raw: raw.replace(head, b"}", 1), items, copies=True)
+        items = await _render_in_batches(lambda raw: raw.replace(head, b"}", 1), items, copies=True)
     empty = orjson.dumps(envelope)
     return await _yaml_list(empty, items) if form.yaml else _json_list(empty, items)
 
 
-def _encoded(value: Any) -> bytes:
+def _encode_compactly(value: Any) -> bytes:
     """Encode JSON into an exactly sized buffer: orjson's own takes at least a kilobyte."""
     return bytes(memoryview(orjson.dumps(value)))
 
 
-async def _each(
+async def _render_in_batches(
     render: Callable[[bytes], bytes], items: Sequence[bytes], *, copies: bool = False
 ) -> list[bytes]:
     """Render items in batches, yielding to the event loop; `copies` allows larger batches."""
     rendered: list[bytes] = []
-    for portion in portions(items, *_COPY_STEP) if copies else portions(items):
+    for portion in split_into_batches(items, *_COPY_STEP) if copies else split_into_batches(items):
         if rendered:
             await asyncio.sleep(0)
         rendered += map(render, portion)
     return rendered
 
 
-async def as_yaml(raw: bytes) -> bytes:
+async def to_yaml_async(raw: bytes) -> bytes:
     """Convert JSON to YAML; a large document is converted in a thread."""
-    return await computed(lambda: to_yaml(raw), long=is_large(raw))
+    return await offload_if_long(lambda: to_yaml(raw), long=is_large(raw))
 
 
-async def _yaml_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
+async def _yaml_list(empty: bytes, items: Sequence[bytes]) -> bytes | PiecewiseBody:
     """Render a list as YAML from JSON: `empty` is the list without items, `items` the items."""
     head = to_yaml(empty)
     if not items:
         return head
     parts = [head.removesuffix(b" []\n") + b"\n"]
-    for portion in portions(items, most_bytes=_YAML_STEP_BYTES):
-        text = await as_yaml(b"[%b]" % b",".join(portion))
+    for portion in split_into_batches(items, most_bytes=_YAML_STEP_BYTES):
+        text = await to_yaml_async(b"[%b]" % b",".join(portion))
         parts.append(text.removesuffix(b"...\n") if text.endswith(b"\n...\n") else text)
         await asyncio.sleep(0)
-    return Pieces(parts)
+    return PiecewiseBody(parts)
 
 
-def _another(wanted: str, is_what: str) -> NotAcceptableError:
+def _wrong_form_error(wanted: str, is_what: str) -> NotAcceptableError:
     return NotAcceptableError(f"you requested {wanted}, but the requested object is {is_what}")
 
 
@@ -155,39 +161,41 @@ def _go_type(kind: Kind) -> str:
     return f"*{kind.group.partition('.')[0] or 'core'}.{kind.kind}"
 
 
-def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
+def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | PiecewiseBody:
     """Render a JSON list from `empty`, the list without items, and `items`, without copying."""
     if not items:
         return empty
     parts = [b","] * (2 * len(items) + 1)
     parts[1::2] = items
     parts[0], parts[-1] = empty[:-2], empty[-2:]
-    return Pieces(parts)
+    return PiecewiseBody(parts)
 
 
-def single(resource: Resource, raw: bytes, form: Form, *, include: str, now: float) -> bytes:
+def render_object(
+    resource: Resource, raw: bytes, form: ResponseFormat, *, include: str, now: float
+) -> bytes:
     """Render one object as JSON in `form`: itself, its PartialObjectMetadata, or a Table.
 
     Raises:
         NotAcceptableError: the client asks for a PartialObjectMetadataList.
     """
     if form.kind == METADATA:
-        return partial(raw, form.api_version)
+        return render_partial_metadata(raw, form.api_version)
     if form.kind == METADATA_LIST:
-        raise _another(METADATA_LIST, f"not a list ({_go_type(resource.kind)})")
+        raise _wrong_form_error(METADATA_LIST, f"not a list ({_go_type(resource.kind)})")
     if form.kind == TABLE:
         obj = orjson.loads(raw)
         revision = obj["metadata"].get("resourceVersion", "")
         include = include or _INCLUDE
         api_version = form.api_version
-        shown = table(
+        shown = build_table(
             resource, [obj], now=now, include=include, revision=revision, api_version=api_version
         )
         return orjson.dumps(shown)
     return raw
 
 
-def pieces(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
+def split_event_batch(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
     """Split a batch of watch events into pieces of about `PIECE_BYTES`.
 
     A client that stalls then holds one rendered piece in memory, and not the whole batch.
@@ -205,22 +213,24 @@ def pieces(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
 class WatchRenderer:
     """Renders one watch's events as JSON lines; of Tables, only the first has the columns."""
 
-    def __init__(self, resource: Resource, form: Form, *, include: str) -> None:
+    def __init__(self, resource: Resource, form: ResponseFormat, *, include: str) -> None:
         self._resource = resource
         self._form = form
         self._include = include or _INCLUDE
         self._first = True
 
-    def lines(self, events: Sequence[WatchEvent], *, now: float) -> bytes:
+    def render_lines(self, events: Sequence[WatchEvent], *, now: float) -> bytes:
         """Render a batch, one JSON line for each event."""
         api_version = self._form.api_version
         if self._form.kind == TABLE:
-            return b"".join(self._row(event, now) for event in events)
+            return b"".join(self._table_event_line(event, now) for event in events)
         if self._form.kind:
-            return b"".join(_line(e.type, partial(e.object, api_version)) for e in events)
-        return _lines(events)
+            return b"".join(
+                _event_line(e.type, render_partial_metadata(e.object, api_version)) for e in events
+            )
+        return _event_lines(events)
 
-    def _row(self, event: WatchEvent, now: float) -> bytes:
+    def _table_event_line(self, event: WatchEvent, now: float) -> bytes:
         api_version = self._form.api_version
         if event.type is EventType.BOOKMARK:
             shown: dict[str, Any] = {
@@ -229,12 +239,17 @@ class WatchRenderer:
                 "metadata": {"resourceVersion": str(event.revision)},
                 "columnDefinitions": None,
                 "rows": [
-                    {"cells": [], "object": orjson.Fragment(partial(event.object, api_version))}
+                    {
+                        "cells": [],
+                        "object": orjson.Fragment(
+                            render_partial_metadata(event.object, api_version)
+                        ),
+                    }
                 ],
             }
         else:
             obj = orjson.loads(event.object)
-            shown = table(
+            shown = build_table(
                 self._resource,
                 [obj],
                 now=now,
@@ -244,34 +259,34 @@ class WatchRenderer:
                 api_version=api_version,
             )
             self._first = False
-        return _line(event.type, orjson.dumps(shown))
+        return _event_line(event.type, orjson.dumps(shown))
 
 
-class LiveLines:
+class WatchLineCache:
     """Caches the JSON lines of the newest batch of watch events, for all its watchers."""
 
     def __init__(self) -> None:
         self._batch: Sequence[WatchEvent] = ()
         self._rendered = b""
 
-    def lines(self, batch: Sequence[WatchEvent]) -> bytes:
+    def lines_for_batch(self, batch: Sequence[WatchEvent]) -> bytes:
         """Return a batch's lines, reusing those of the last call if it is the same batch."""
         if batch is not self._batch:
-            self._batch, self._rendered = batch, _lines(batch)
+            self._batch, self._rendered = batch, _event_lines(batch)
         return self._rendered
 
 
-def _lines(events: Sequence[WatchEvent]) -> bytes:
-    return b"".join([_line(event.type, event.object) for event in events])
+def _event_lines(events: Sequence[WatchEvent]) -> bytes:
+    return b"".join([_event_line(event.type, event.object) for event in events])
 
 
-def _line(event_type: str, raw: bytes) -> bytes:
+def _event_line(event_type: str, raw: bytes) -> bytes:
     return b'{"type":"%b","object":%b}\n' % (event_type.encode(), raw)
 
 
 def error_line(status: dict[str, Any]) -> bytes:
     """Render the event that tells a watcher why its stream ends."""
-    return _line("ERROR", orjson.dumps(status))
+    return _event_line("ERROR", orjson.dumps(status))
 
 
 def warning_headers(texts: Sequence[str]) -> list[tuple[str, str]]:
@@ -313,7 +328,7 @@ _MAX_BYTES = 1 << 20
 _TRUE = ("1", "t", "T", "TRUE", "true", "True")
 
 
-def is_for_people(query: str, user_agent: str) -> bool:
+def wants_pretty_json(query: str, user_agent: str) -> bool:
     """Tell whether to indent the JSON response: by `?pretty=`, else for curl, wget and browsers.
 
     Source: apiserver `negotiation.isPrettyPrint`.
@@ -326,14 +341,14 @@ def is_for_people(query: str, user_agent: str) -> bool:
 def with_newline(reply: Reply) -> Reply:
     """End compact JSON with a newline, as Go's encoder does; indented JSON has none."""
     if isinstance(reply, Response) and reply.content_type == JSON:
-        if isinstance(reply.body, Pieces):
-            reply.body = reply.body.followed_by(b"\n")
+        if isinstance(reply.body, PiecewiseBody):
+            reply.body = reply.body.with_piece(b"\n")
         elif reply.body.endswith(b"}"):
             reply.body += b"\n"
     return reply
 
 
-def indented(reply: Reply) -> Reply:
+def with_indented_json(reply: Reply) -> Reply:
     """Return a JSON response indented; other replies, and those over 1 MiB, stay as they are."""
     if not isinstance(reply, Response) or len(reply.body) > _MAX_BYTES:
         return reply

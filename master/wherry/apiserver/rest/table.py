@@ -9,7 +9,7 @@ META = "meta.k8s.io/v1"
 """The apiVersion of Table and PartialObjectMetadata; v1beta1 is served too."""
 
 
-def table(
+def build_table(
     resource: Resource,
     objects: Iterable[dict[str, Any]],
     *,
@@ -45,11 +45,11 @@ def table(
         "apiVersion": api_version,
         "metadata": metadata,
         "columnDefinitions": shown,
-        "rows": [row(resource, obj, now, include, api_version) for obj in objects],
+        "rows": [build_table_row(resource, obj, now, include, api_version) for obj in objects],
     }
 
 
-def row(
+def build_table_row(
     resource: Resource, obj: dict[str, Any], now: float, include: str, api_version: str
 ) -> dict[str, Any]:
     """Return one object's Table row; `include` is None, Metadata or Object (`includeObject`)."""

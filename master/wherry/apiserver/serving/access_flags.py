@@ -1,4 +1,4 @@
-"""The API server's flags for authentication, and the `Access` that is made from them."""
+"""The API server's flags for authentication, and the `AccessGate` that is made from them."""
 
 import ssl
 from dataclasses import dataclass
@@ -10,15 +10,20 @@ from urllib.parse import urlsplit
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.access import AccessGate
 from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
-from wherry.apiserver.access.authentication.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
+from wherry.apiserver.access.authentication.oidc import (
+    ALGORITHMS,
+    OidcConfig,
+    OidcVerifier,
+    fetch_https,
+)
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
-from wherry.pki.server_trust import Legacy, verifying_context
-from wherry.pki.trust import Authorities
+from wherry.pki.server_trust import LegacyCaller, verifying_context
+from wherry.pki.trust import ClientCaBundle
 from wherry.process.flags import FILE, Flag
-from wherry.process.reload import Reload
+from wherry.process.reload import FileReloader
 from wherry.store.kv import Store
 from wherry.system.text import read_text
 
@@ -51,7 +56,7 @@ class AccessFlags:
     ] = "RS256"
 
 
-def set_up(
+def build_access_gate(
     flags: AccessFlags,
     registry: Registry,
     store: Store,
@@ -59,8 +64,8 @@ def set_up(
     ca_file: Path,
     clock: Clock,
     rng: Random,
-) -> Access:
-    """Build the API server's authentication and authorization (`Access`) from its flags.
+) -> AccessGate:
+    """Build the API server's authentication and authorization (`AccessGate`) from its flags.
 
     The caller must run its `run()` concurrently with the registry.
 
@@ -71,29 +76,33 @@ def set_up(
     oidc = oidc_config(flags)
     if oidc is not None and oidc.issuer == tokens.issuer:
         raise ConfigError("--oidc-issuer-url must differ from --service-account-issuer")
-    trusting = Reload([ca_file], lambda: who.trust(Authorities(ca_file.read_bytes())))
+    trusting = FileReloader(
+        [ca_file], lambda: who.set_trusted_cas(ClientCaBundle(ca_file.read_bytes()))
+    )
     try:
-        authorities = Authorities(ca_file.read_bytes())
+        authorities = ClientCaBundle(ca_file.read_bytes())
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot use --client-ca-file {ca_file}: {error}") from error
     tasks = [trusting.run]
     if (file := flags.token_auth_file) is not None:
-        tasks.append(Reload([file], lambda: _reload_tokens(who, file), what="token file").run)
+        tasks.append(FileReloader([file], lambda: _reload_tokens(who, file), what="token file").run)
     who = Authenticator(
         registry,
         clock=clock,
         tokens=tokens,
         static=read_token_file(read_text(flags.token_auth_file)) if flags.token_auth_file else {},
         authorities=authorities,
-        oidc=None if oidc is None else Oidc(oidc, partial(fetch, _tls(flags.oidc_ca_file)), clock),
+        oidc=None
+        if oidc is None
+        else OidcVerifier(oidc, partial(fetch_https, _oidc_tls_context(flags.oidc_ca_file)), clock),
     )
     roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
-    return Access(who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, *tasks))
+    return AccessGate(who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, *tasks))
 
 
 def _reload_tokens(who: Authenticator, file: Path) -> None:
     try:
-        who.use_static(read_token_file(read_text(file)))
+        who.set_static_tokens(read_token_file(read_text(file)))
     except ConfigError as error:
         raise ValueError(str(error)) from error
 
@@ -109,7 +118,7 @@ def oidc_config(flags: AccessFlags) -> OidcConfig | None:
     issuer, claim = flags.oidc_issuer_url, flags.oidc_username_claim
     if not (issuer and flags.oidc_client_id):
         raise ConfigError("the flags --oidc-* need both --oidc-issuer-url and --oidc-client-id")
-    if not _is_issuer(issuer):
+    if not _is_valid_issuer_url(issuer):
         raise ConfigError(f"--oidc-issuer-url {issuer!r}: expected https://HOST[:PORT][/PATH]")
     algorithms = tuple(each.strip() for each in flags.oidc_signing_algs.split(","))
     if not set(algorithms) <= set(ALGORITHMS):
@@ -130,7 +139,7 @@ def oidc_config(flags: AccessFlags) -> OidcConfig | None:
     )
 
 
-def _is_issuer(url: str) -> bool:
+def _is_valid_issuer_url(url: str) -> bool:
     try:
         parts = urlsplit(url)
         plain = parts.port != 0 and not (parts.username or parts.query or parts.fragment)
@@ -139,9 +148,9 @@ def _is_issuer(url: str) -> bool:
     return plain and parts.scheme == "https" and bool(parts.hostname)
 
 
-def _tls(ca_file: Path | None) -> ssl.SSLContext:
+def _oidc_tls_context(ca_file: Path | None) -> ssl.SSLContext:
     bundle = None if ca_file is None else read_text(ca_file).encode()
     try:
-        return verifying_context(bundle, legacy=Legacy.OIDC)
+        return verifying_context(bundle, legacy=LegacyCaller.OIDC)
     except ValueError as error:
         raise ConfigError(f"cannot use --oidc-ca-file {ca_file}: {error}") from error

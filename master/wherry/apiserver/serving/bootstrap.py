@@ -36,14 +36,14 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
-from wherry.apiserver.registry.allocator import first_address
+from wherry.apiserver.registry.allocator import kubernetes_service_ip
 from wherry.apiserver.rest.render import to_yaml
-from wherry.apiserver.serving.names import keep_names
+from wherry.apiserver.serving.names import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, Verbs
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
-from wherry.pki.trust import Authorities
+from wherry.pki.trust import ClientCaBundle
 from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
 from wherry.system.text import decode
 
@@ -89,7 +89,7 @@ class BootstrapConfig:
     ca_file: Path | None = None
 
 
-def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
+def default_cluster_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
     """Return (kind, namespace, object) for a cluster's default objects, in creation order."""
     objects: list[tuple[Kind, str, Object]] = [
         (kinds.NAMESPACE, "", {"metadata": {"name": name}}) for name in _NAMESPACES
@@ -114,7 +114,7 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
             "labels": {"component": "apiserver", "provider": "kubernetes"},
         },
         "spec": {
-            "clusterIP": first_address(config.service_cidr),
+            "clusterIP": kubernetes_service_ip(config.service_cidr),
             "ports": [{"name": "https", "port": 443, "targetPort": config.secure_port}],
         },
     }
@@ -139,11 +139,11 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
     if config.dns_ip:
         objects.append((kinds.SERVICE, "kube-system", dns))
     if config.ca:
-        objects.append((kinds.CONFIG_MAP, "kube-public", cluster_info(config)))
+        objects.append((kinds.CONFIG_MAP, "kube-public", cluster_info_config_map(config)))
     return objects
 
 
-def cluster_info(config: BootstrapConfig) -> Object:
+def cluster_info_config_map(config: BootstrapConfig) -> Object:
     """Return the public ConfigMap `cluster-info`, from which a joining machine gets the CA.
 
     As kubeadm's: a kubeconfig without a user. The gRPC listener's port stands in an annotation.
@@ -171,46 +171,46 @@ def cluster_info(config: BootstrapConfig) -> Object:
     }
 
 
-def with_authority(kubeconfig: str, config: BootstrapConfig) -> str:
+def with_current_ca(kubeconfig: str, config: BootstrapConfig) -> str:
     """Return the kubeconfig text of `cluster-info` with the current CA; its `server` is kept."""
     encoded = base64.b64encode(config.ca.encode()).decode()
     text, count = re.subn(r"(certificate-authority-data:) .*", rf"\1 {encoded}", kubeconfig)
-    return text if count == 1 else str(cluster_info(config)["data"]["kubeconfig"])
+    return text if count == 1 else str(cluster_info_config_map(config)["data"]["kubeconfig"])
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Master:
+class MasterAddress:
     """The advertised IP address and REST port of one API server."""
 
     address: str
     port: int
 
     @property
-    def key(self) -> bytes:
+    def store_key(self) -> bytes:
         """Return the store's key that announces this API server."""
         return MASTER_PREFIX + f"{self.address}:{self.port}".encode()
 
 
-def parse_master(key: bytes) -> Master | None:
+def parse_master(key: bytes) -> MasterAddress | None:
     """Parse an API server's address from its key in the store; None if the key is malformed."""
     address, colon, port = key[len(MASTER_PREFIX) :].decode(errors="replace").rpartition(":")
-    return Master(address, int(port)) if colon and port.isdecimal() else None
+    return MasterAddress(address, int(port)) if colon and port.isdecimal() else None
 
 
-def endpoints_of(masters: Sequence[Master]) -> Object:
+def build_endpoints(masters: Sequence[MasterAddress]) -> Object:
     """Return the Endpoints of the kubernetes Service: a subset for each port."""
     subsets = [
         {
             "addresses": [{"ip": address} for address in addresses],
             "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
         }
-        for port, addresses in _by_port(masters)
+        for port, addresses in _addresses_by_port(masters)
     ]
     meta = {"name": "kubernetes", "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}}
     return {"metadata": meta, **({"subsets": subsets} if subsets else {})}
 
 
-def slices_of(masters: Sequence[Master]) -> list[Object]:
+def build_endpoint_slices(masters: Sequence[MasterAddress]) -> list[Object]:
     """Return the EndpointSlices: one for each port, the first named like the Service."""
     return [
         {
@@ -222,11 +222,11 @@ def slices_of(masters: Sequence[Master]) -> list[Object]:
             "endpoints": [{"addresses": [a], "conditions": {"ready": True}} for a in addresses],
             "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
         }
-        for index, (port, addresses) in enumerate(_by_port(masters))
+        for index, (port, addresses) in enumerate(_addresses_by_port(masters))
     ]
 
 
-def _by_port(masters: Sequence[Master]) -> list[tuple[int, list[str]]]:
+def _addresses_by_port(masters: Sequence[MasterAddress]) -> list[tuple[int, list[str]]]:
     ports = sorted({m.port for m in masters})
     return [(port, sorted(m.address for m in masters if m.port == port)) for port in ports]
 
@@ -241,7 +241,7 @@ class Bootstrap:
         self._store = store
         self._config = config
         self._backoff = Backoff(rng, first_s=0.1, most_s=RENEW_S)
-        self._me = Master(config.advertise_address, config.secure_port)
+        self._me = MasterAddress(config.advertise_address, config.secure_port)
         self._published = not ipaddress.ip_address(config.advertise_address).is_loopback
         self._lease = 0
         self._published_ca = ""
@@ -253,23 +253,25 @@ class Bootstrap:
         """
         me = self._me
         try:
-            await self._until_done(self._create_missing)
+            await self._retry_with_backoff(self._create_missing)
             async with asyncio.TaskGroup() as tasks:
                 # Apart, so that a webhook that holds up ConfigMaps costs no master its lease.
-                names = keep_names(self._verbs, me.address, me.port, self._config.certificate)
+                names = sync_certificate_names(
+                    self._verbs, me.address, me.port, self._config.certificate
+                )
                 tasks.create_task(names)
                 if self._config.ca:
-                    tasks.create_task(self._keep_cluster_info())
+                    tasks.create_task(self._sync_cluster_info())
                 if ready is not None:
                     await ready.wait()
                 while True:
-                    await self._until_done(self.reconcile)
+                    await self._retry_with_backoff(self.reconcile)
                     await asyncio.sleep(RENEW_S)
-                    await self._until_done(self._create_missing)
+                    await self._retry_with_backoff(self._create_missing)
         finally:
-            await self._leave()
+            await self._revoke_lease()
 
-    async def _until_done(self, step: Callable[[], Awaitable[None]]) -> None:
+    async def _retry_with_backoff(self, step: Callable[[], Awaitable[None]]) -> None:
         """Retry `step` with backoff while the store is unavailable or another master conflicts."""
         while True:
             try:
@@ -282,7 +284,7 @@ class Bootstrap:
                 return
 
     async def _create_missing(self) -> None:
-        for kind, namespace, obj in first_objects(self._config):
+        for kind, namespace, obj in default_cluster_objects(self._config):
             try:
                 name = obj["metadata"]["name"]
                 await self._verbs.get(
@@ -291,11 +293,11 @@ class Bootstrap:
             except NotFoundError:
                 await self._create(kind, namespace, obj)
 
-    async def _keep_cluster_info(self) -> None:
+    async def _sync_cluster_info(self) -> None:
         failure = ""
         while True:
             try:
-                await self.publish_authority()
+                await self.publish_ca()
                 failure = ""
             except (StatusError, UnavailableError, OSError, ValueError) as error:
                 if not failure:
@@ -303,11 +305,11 @@ class Bootstrap:
                 failure = repr(error)
             await asyncio.sleep(RENEW_S)
 
-    async def publish_authority(self) -> None:
+    async def publish_ca(self) -> None:
         """Write the current CA into `cluster-info`, unless this process has already written it."""
         if (file := self._config.ca_file) is not None:
             text = decode(file.read_bytes())
-            Authorities(text.encode())  # raises ValueError while the file is half written
+            ClientCaBundle(text.encode())  # raises ValueError while the file is half written
             self._config = replace(self._config, ca=text)
         if self._config.ca == self._published_ca:
             return
@@ -315,7 +317,7 @@ class Bootstrap:
         get = ApiRequest("get", row, "kube-public", CLUSTER_INFO, user=_SELF)
         there = orjson.loads(await self._verbs.get(get))
         data = there.get("data", {})
-        kubeconfig = with_authority(data.get("kubeconfig", ""), self._config)
+        kubeconfig = with_current_ca(data.get("kubeconfig", ""), self._config)
         if kubeconfig != data.get("kubeconfig"):
             update = ApiRequest("update", row, "kube-public", CLUSTER_INFO, user=_SELF)
             await self._verbs.update(update, {**there, "data": {**data, "kubeconfig": kubeconfig}})
@@ -334,10 +336,10 @@ class Bootstrap:
     async def reconcile(self) -> None:
         """Renew this master's lease, and write all masters as the `kubernetes` endpoints."""
         if self._published:
-            await self._renew()
-        await self._write(await self._masters())
+            await self._renew_lease()
+        await self._write_endpoints(await self._list_masters())
 
-    async def _renew(self) -> None:
+    async def _renew_lease(self) -> None:
         try:
             if self._lease:
                 await self._store.lease_keepalive(self._lease)
@@ -345,18 +347,18 @@ class Bootstrap:
             self._lease = 0
         if not self._lease:
             self._lease = await self._store.lease_grant(LEASE_S)
-            await self._store.txn((), [Put(self._me.key, b"{}", self._lease)])
+            await self._store.txn((), [Put(self._me.store_key, b"{}", self._lease)])
 
-    async def _masters(self) -> list[Master]:
+    async def _list_masters(self) -> list[MasterAddress]:
         found = await self._store.range(Range(MASTER_PREFIX, prefix_end(MASTER_PREFIX)))
         masters = (parse_master(kv.key) for kv in found.kvs)
         return sorted(m for m in masters if m is not None)
 
-    async def _write(self, masters: Sequence[Master]) -> None:
-        await self._put(kinds.ENDPOINTS, endpoints_of(masters))
-        wanted = slices_of(masters)
+    async def _write_endpoints(self, masters: Sequence[MasterAddress]) -> None:
+        await self._create_or_replace(kinds.ENDPOINTS, build_endpoints(masters))
+        wanted = build_endpoint_slices(masters)
         for obj in wanted:
-            await self._put(kinds.ENDPOINT_SLICE, obj)
+            await self._create_or_replace(kinds.ENDPOINT_SLICE, obj)
         names = {obj["metadata"]["name"] for obj in wanted}
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
         options = ListOptions(labels=f"{SERVICE_NAME_LABEL}=kubernetes")
@@ -376,7 +378,7 @@ class Bootstrap:
         except NotFoundError:
             return
 
-    async def _put(self, kind: Kind, obj: Object) -> None:
+    async def _create_or_replace(self, kind: Kind, obj: Object) -> None:
         """Create or replace an object in the namespace `default`; an equal one is not rewritten."""
         row, name = BUILT_IN[kind], obj["metadata"]["name"]
         try:
@@ -384,7 +386,7 @@ class Bootstrap:
         except NotFoundError:
             await self._create(kind, "default", obj)
 
-    async def _leave(self) -> None:
+    async def _revoke_lease(self) -> None:
         """Revoke this master's lease, so that it leaves the `kubernetes` endpoints.
 
         If the store does not answer, the lease expires by itself.

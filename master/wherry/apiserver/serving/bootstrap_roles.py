@@ -21,15 +21,15 @@ from wherry.apiserver.access.authorization.default_roles import (
     AUTOUPDATE,
     OVERLAY_ROLE,
     UPGRADE_BINDING,
-    default_objects,
+    default_roles_and_bindings,
     upgrade_binding,
 )
-from wherry.apiserver.access.authorization.rule import rules_of, uncovered
-from wherry.apiserver.cache.storage import Entry, decode, encode
+from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
+from wherry.apiserver.cache.storage import CacheEntry, decode, encode
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.store.kv import Compare, Put, Store, Target
+from wherry.store.kv import Compare, CompareTarget, Put, Store
 from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
@@ -48,16 +48,18 @@ def reconcile(desired: Object, actual: Object) -> Object:
     new = actual | {"metadata": meta}
     aggregation = new.pop("aggregationRule", {})
     if "aggregationRule" in desired:
-        new["aggregationRule"] = _union(
+        new["aggregationRule"] = _union_field(
             aggregation, desired["aggregationRule"], "clusterRoleSelectors"
         )
-    held = rules_of(actual)
-    missing = uncovered([rule for rule in rules_of(desired) if rule not in held], held)
-    new = _union(new, {"rules": [rule.to_dict() for rule in missing]}, "rules")
-    return _union(new, desired, "subjects")
+    held = parse_role_rules(actual)
+    missing = uncovered_rules(
+        [rule for rule in parse_role_rules(desired) if rule not in held], held
+    )
+    new = _union_field(new, {"rules": [rule.to_dict() for rule in missing]}, "rules")
+    return _union_field(new, desired, "subjects")
 
 
-def _union(actual: Object, desired: Object, field: str) -> Object:
+def _union_field(actual: Object, desired: Object, field: str) -> Object:
     have = actual.get(field) or []
     missing = [each for each in desired.get(field, ()) if each not in have]
     return actual | {field: have + missing} if missing else actual
@@ -78,12 +80,14 @@ class BootstrapRoles:
         await self._registry.synced.wait()
         if self._predates_rbac():  # first, because the other writes make this false for good
             accounts = self._registry.caches[BUILT_IN[kinds.SERVICE_ACCOUNT]].scan("kube-system")
-            await self._ensure(upgrade_binding(each.index.metadata.name for each in accounts))
+            await self._ensure_object(
+                upgrade_binding(each.index.metadata.name for each in accounts)
+            )
         async with asyncio.TaskGroup() as tasks:  # together they share the store's fsync
-            for desired in default_objects():
-                tasks.create_task(self._ensure(desired))
+            for desired in default_roles_and_bindings():
+                tasks.create_task(self._ensure_object(desired))
         self.done.set()
-        if self._cached(kinds.CLUSTER_ROLE_BINDING, "", UPGRADE_BINDING) is not None:
+        if self._get_cached(kinds.CLUSTER_ROLE_BINDING, "", UPGRADE_BINDING) is not None:
             log.info(
                 "the ClusterRoleBinding %s still grants cluster-admin: delete it when all masters "
                 "are upgraded, and your add-ons have roles of their own",
@@ -95,36 +99,36 @@ class BootstrapRoles:
 
         Such a cluster has a controller manager's Lease, but no default roles.
         """
-        lease = self._cached(kinds.LEASE, "kube-system", "kube-controller-manager")
-        return lease is not None and self._cached(kinds.CLUSTER_ROLE, "", OVERLAY_ROLE) is None
+        lease = self._get_cached(kinds.LEASE, "kube-system", "kube-controller-manager")
+        return lease is not None and self._get_cached(kinds.CLUSTER_ROLE, "", OVERLAY_ROLE) is None
 
-    def _cached(self, kind: kinds.Kind, namespace: str, name: str) -> Entry | None:
+    def _get_cached(self, kind: kinds.Kind, namespace: str, name: str) -> CacheEntry | None:
         row = BUILT_IN[kind]
-        return self._registry.caches[row].get(row.key(namespace, name))
+        return self._registry.caches[row].get(row.storage_key(namespace, name))
 
-    async def _ensure(self, desired: Object) -> None:
+    async def _ensure_object(self, desired: Object) -> None:
         backoff = Backoff(self._rng, first_s=0.05, most_s=2.0)
-        while (write := self._plan(desired)) is not None:
+        while (write := self._plan_write(desired)) is not None:
             try:
                 result = await self._store.txn([write[0]], [write[1]])
             except WherryError as error:
                 log.warning("%s %s: %s", desired["kind"], desired["metadata"]["name"], error)
             else:
-                await self._registry.feed.wait_for(result.revision, None)
+                await self._registry.feed.wait_for_revision(result.revision, None)
                 if result.succeeded:
                     return
             await asyncio.sleep(backoff.next_s())
 
-    def _plan(self, desired: Object) -> tuple[Compare, Put] | None:
+    def _plan_write(self, desired: Object) -> tuple[Compare, Put] | None:
         """Return the compare and put that reconcile a default role or binding; None if current."""
         kind, meta = _KINDS[desired["kind"]], desired["metadata"]
         where = meta.get("namespace", ""), meta["name"]
-        entry = self._cached(kind, *where)
+        entry = self._get_cached(kind, *where)
         if entry is None:
             made = {"uid": new_uid(self._rng), "creationTimestamp": format_time(self._clock.now())}
             new = desired | {"metadata": meta | made}
-        elif (new := reconcile(desired, actual := decode(entry.value))) == actual:
+        elif (new := reconcile(desired, actual := decode(entry.stored_value))) == actual:
             return None
-        key = BUILT_IN[kind].key(*where)
+        key = BUILT_IN[kind].storage_key(*where)
         revision = 0 if entry is None else entry.revision
-        return Compare(key, Target.MOD, "=", revision), Put(key, encode(new))
+        return Compare(key, CompareTarget.MOD, "=", revision), Put(key, encode(new))

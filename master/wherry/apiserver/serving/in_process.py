@@ -7,14 +7,14 @@ authorize.
 import orjson
 
 from wherry.api.kinds import Kind
-from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.adapters import adapter_request, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.forwarder import Forwarder
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.usage import NodeUsage
-from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User
+from wherry.apiserver.tunnel.usage import ResourceMetricsApi
+from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, User
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.resource import Resource
 
@@ -22,7 +22,7 @@ from wherry.kinds.resource import Resource
 class InProcessApi(LocalApi):
     """An in-process `wherry.client.api.Api` that also serves metrics, aggregated APIs and reviews.
 
-    `ApiServer.in_process` creates the instances.
+    `ApiServer.in_process_client` creates the instances.
     """
 
     def __init__(
@@ -30,9 +30,9 @@ class InProcessApi(LocalApi):
         registry: Registry,
         user: User,
         manager: str,
-        usage: NodeUsage,
+        usage: ResourceMetricsApi,
         aggregator: Aggregator,
-        reviews: Reviews,
+        reviews: ReviewHandler,
     ) -> None:
         super().__init__(registry, user)
         self._verbs = Forwarder(registry, aggregator)
@@ -41,32 +41,34 @@ class InProcessApi(LocalApi):
         self._reviews = reviews
         self._manager = manager
 
-    def _row(self, kind: Kind) -> Resource | None:
-        return super()._row(kind) or self._aggregator.resource(
+    def _find_resource(self, kind: Kind) -> Resource | None:
+        return super()._find_resource(kind) or self._aggregator.find_resource(
             kind.group, kind.version, kind.plural
         )
 
-    def _request(
+    def _build_request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
     ) -> ApiRequest:
-        request = super()._request(
+        request = super()._build_request(
             verb, kind, namespace if kind.namespaced else "", name, subresource
         )
         request.field_manager = self._manager
         return request
 
-    async def _page(self, kind: Kind, namespace: str, options: ListOptions) -> Page:
-        if self._catalogue.at(kind.group, kind.version, kind.plural, by="metrics"):
-            return await self._usage.list(self._request("list", kind, namespace), options)
+    async def _list_page(self, kind: Kind, namespace: str, options: ListOptions) -> ListPage:
+        if self._catalogue.find_by_plural(kind.group, kind.version, kind.plural, by="metrics"):
+            return await self._usage.list(self._build_request("list", kind, namespace), options)
         if (metric := adapter_request(kind.group, kind.plural, namespace)) is not None:
             metric.user = self._user
             return await list_metric(self._aggregator, metric, options)
-        return await super()._page(kind, namespace, options)
+        return await super()._list_page(kind, namespace, options)
 
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
-        if not self._catalogue.at(kind.group, kind.version, kind.plural, by="reviews"):
+        if not self._catalogue.find_by_plural(kind.group, kind.version, kind.plural, by="reviews"):
             return await super().create(kind, body, namespace, name=name, subresource=subresource)
         review, _ = normalize(kind, orjson.loads(body), "Ignore")
-        return orjson.dumps(await self._reviews.answer(kind.kind, review, self._user, namespace))
+        return orjson.dumps(
+            await self._reviews.answer_review(kind.kind, review, self._user, namespace)
+        )

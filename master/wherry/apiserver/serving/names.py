@@ -20,7 +20,7 @@ from wherry.api.exchange import PatchType
 from wherry.api.kinds import CONFIG_MAP
 from wherry.apiserver.verbs import ApiRequest, User, Verbs
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.pki.certificates import hosts
+from wherry.pki.certificates import certificate_hosts
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
 log = logging.getLogger(__name__)
@@ -30,15 +30,17 @@ _CHECK_S: Final = 5.0
 _RETRY_S: Final = 1.0
 
 
-async def keep_names(verbs: Verbs, address: str, port: int, certificate: Path | None) -> None:
+async def sync_certificate_names(
+    verbs: Verbs, address: str, port: int, certificate: Path | None
+) -> None:
     """Keep this API server's certificate names in the shared ConfigMap, until cancelled.
 
     The ConfigMap's key is made of `address` and `port`.
     """
-    key, failure = _key(address, port), ""
+    key, failure = _config_map_key(address, port), ""
     while True:
         try:
-            await _publish(verbs, key, address, _served(certificate))
+            await _publish_names(verbs, key, address, _read_certificate_names(certificate))
             failure = ""
         except (StatusError, UnavailableError, OSError, ValueError) as error:
             if not failure:
@@ -47,12 +49,14 @@ async def keep_names(verbs: Verbs, address: str, port: int, certificate: Path | 
         await asyncio.sleep(_RETRY_S if failure else _CHECK_S)
 
 
-def _served(certificate: Path | None) -> Collection[str]:
+def _read_certificate_names(certificate: Path | None) -> Collection[str]:
     """Read the file each time: the API server reloads a renewed certificate while it runs."""
-    return hosts(certificate.read_bytes()) if certificate else ()
+    return certificate_hosts(certificate.read_bytes()) if certificate else ()
 
 
-def is_former(key: str, listed: Collection[str], address: str, served: Collection[str]) -> bool:
+def is_from_earlier_address(
+    key: str, listed: Collection[str], address: str, served: Collection[str]
+) -> bool:
     """Tell whether an entry of the ConfigMap is from this API server at an earlier address.
 
     Its hosts are then those of our certificate, the master's name among them, with that address in
@@ -60,14 +64,14 @@ def is_former(key: str, listed: Collection[str], address: str, served: Collectio
     """
     former = {host for host in listed if host not in served}
     moved = address in served and address not in listed and len(listed) > 1
-    return moved and [_key(host, key.rpartition("_")[2]) for host in former] == [key]
+    return moved and [_config_map_key(host, key.rpartition("_")[2]) for host in former] == [key]
 
 
-def _key(address: str, port: int | str) -> str:
+def _config_map_key(address: str, port: int | str) -> str:
     return f"{address.replace(':', '-')}_{port}"
 
 
-async def _publish(verbs: Verbs, key: str, address: str, served: Collection[str]) -> None:
+async def _publish_names(verbs: Verbs, key: str, address: str, served: Collection[str]) -> None:
     text = "".join(f"{host}\n" for host in sorted({address, *served}))
     try:
         raw = await verbs.get(
@@ -79,6 +83,10 @@ async def _publish(verbs: Verbs, key: str, address: str, served: Collection[str]
         return
     entries = orjson.loads(raw).get("data", {})
     if entries.get(key) != text:
-        former = [k for k, lines in entries.items() if is_former(k, lines.split(), address, served)]
+        former = [
+            k
+            for k, lines in entries.items()
+            if is_from_earlier_address(k, lines.split(), address, served)
+        ]
         request = ApiRequest("patch", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP, user=_SELF)
         await verbs.patch(request, {"data": dict.fromkeys(former) | {key: text}}, PatchType.MERGE)

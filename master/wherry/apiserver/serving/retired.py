@@ -19,7 +19,7 @@ LOOK_S: Final = 10.0
 _AGAIN_S: Final = 0.05
 
 
-class RetiredGuard:
+class RetiredCredentialGuard:
     """Compares the server's keys and tokens, which `held` reads, with the store's retired ones."""
 
     def __init__(self, store: Store, held: Callable[[], Fingerprints]) -> None:
@@ -28,17 +28,20 @@ class RetiredGuard:
         self._at_start = held()
         self._failure: str | None = "waiting for a quorum of the stores"
 
-    def failure(self) -> str | None:
+    def why_not_serving(self) -> str | None:
         """Return why the server does not serve, None if it may."""
         return self._failure
 
-    async def confirmed(self) -> None:
+    async def wait_until_confirmed(self) -> None:
         """Wait until the credentials are known to be current, and for ever if they are not.
 
         The read is linearizable, because a store that was rolled back lacks the list too. New
         files need a restart, since the server has read its keys already.
         """
-        while (found := await self._look(serializable=False)) is None or await self._is_moving():  # noqa: ASYNC110  # another process
+        while True:
+            found = await self._find_retired_credentials(serializable=False)
+            if found is not None and not await self._is_store_migrating():
+                break
             await asyncio.sleep(_AGAIN_S)
         self._failure = found or None
         if found:
@@ -53,10 +56,10 @@ class RetiredGuard:
         """
         while True:
             await asyncio.sleep(LOOK_S)
-            if found := await self._look(serializable=True):
+            if found := await self._find_retired_credentials(serializable=True):
                 raise ConfigError(found)
 
-    async def _is_moving(self) -> bool:
+    async def _is_store_migrating(self) -> bool:
         with suppress(WherryError):
             keys = Range(moving.PREFIX, prefix_end(moving.PREFIX), count_only=True)
             if not (await self._store.range(keys)).count:
@@ -64,12 +67,12 @@ class RetiredGuard:
             self._failure = "'wherry datastore move' has stopped the API servers"
         return True
 
-    async def _look(self, *, serializable: bool) -> str | None:
+    async def _find_retired_credentials(self, *, serializable: bool) -> str | None:
         """Return which credentials are retired, "" if none is, None if the store has no answer."""
         try:
             listed = await retired.read(self._store, serializable=serializable)
         except WherryError as error:
             self._failure = self._failure and f"waiting for the store: {error}"
             return None
-        found = retired.among(self._at_start | self._held(), listed) if listed else []
+        found = retired.find_retired_in_use(self._at_start | self._held(), listed) if listed else []
         return f"it has a credential that 'wherry rotate {found[0]}' has retired" if found else ""

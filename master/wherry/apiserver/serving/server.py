@@ -20,32 +20,32 @@ from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.history import Raft
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
-from wherry.apiserver.access.gate import Gate
-from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.access.gate import AuthGate
+from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.discovery import MergedDiscovery, MergedOpenApi
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
-from wherry.apiserver.filters import Filters
+from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.history.past import Past
-from wherry.apiserver.history.recorder import Recorder
-from wherry.apiserver.metrics import Levels, Metrics
+from wherry.apiserver.history.past import HistoryReader
+from wherry.apiserver.history.recorder import HistoryRecorder
+from wherry.apiserver.metrics import GaugeCollector, RequestMetrics
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.rest.cors import Cors
-from wherry.apiserver.rest.documents import Documents
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
+from wherry.apiserver.rest.cors import CorsMiddleware
+from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
-from wherry.apiserver.rest.history import OwnRoutes
+from wherry.apiserver.rest.history import HistoryAndRaftHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.serving.in_process import InProcessApi
 from wherry.apiserver.serving.shared_port import PROTOCOLS, SharedPortServer
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
-from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.apiserver.tunnel.usage import ResourceMetricsApi
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http import Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.reload import CertificateReload, Reload
+from wherry.process.reload import FileReloader, TlsContextReloader
 from wherry.store.kv import Range, Store
 
 if TYPE_CHECKING:
@@ -111,7 +111,7 @@ class AgentTls:
     def __init__(self, files: TlsFiles) -> None:
         self._files = files
         self._context: SSLContext | None = None
-        self._reload = Reload((files.cert, files.key, files.ca), self._load)
+        self._reload = FileReloader((files.cert, files.key, files.ca), self._load)
 
     def __call__(self) -> SSLContext:
         """Return the current TLS context; the previous one while changed files are unusable."""
@@ -151,17 +151,17 @@ class ApiServer:
         config: ServerConfig,
         store: Store,
         registry: Registry,
-        gate: Gate,
+        gate: AuthGate,
         *,
         clock: Clock,
         bootstrap: Callable[[asyncio.Event], Coroutine[Any, Any, None]] | None = None,
         dialer: Dialer | None = None,
-        metrics: Metrics | None = None,
+        metrics: RequestMetrics | None = None,
         rng: Random | None = None,
         audit: AuditLog | None = None,
         warning: Callable[[], str | None] = lambda: None,
         intercept: Callable[[Verbs], Verbs] = lambda verbs: verbs,
-        recorder: Recorder | None = None,
+        recorder: HistoryRecorder | None = None,
         raft: Callable[[], Awaitable[Raft]] | None = None,
     ) -> None:
         self._recorder = recorder
@@ -173,28 +173,28 @@ class ApiServer:
         self._bootstrap = bootstrap
         self._was_ready = asyncio.Event()
         self._store_failure = "not asked yet"
-        self._metrics = metrics = metrics or Metrics()
+        self._metrics = metrics = metrics or RequestMetrics()
         tokens = registry.config.tokens
         catalogue = registry.catalogue
         self._aggregator = Aggregator(registry, config.front_proxy, clock)
-        self._discovery = MergedDiscovery(catalogue, self._aggregator.discovered)
-        self._documents = documents = Documents(
+        self._discovery = MergedDiscovery(catalogue, self._aggregator.discovered_apis)
+        self._documents = documents = NonResourceHandler(
             self._discovery,
-            MergedOpenApi(catalogue, self._aggregator.discovered),
+            MergedOpenApi(catalogue, self._aggregator.discovered_apis),
             clock=clock,
-            checks=self.checks,
+            checks=self.readiness_checks,
             warning=warning,
             issuer=TokenIssuer(tokens) if tokens.signing_key is not None else None,
             address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
             neighbours=config.neighbours,
         )
         agents = config.agent_tls
-        self._verbs = verbs = Versions(registry, clock=clock)
-        self._watch_s = partial(_watch_s, config.min_request_timeout_s, rng)
+        self._verbs = verbs = VersionConvertingVerbs(registry, clock=clock)
+        self._watch_s = partial(_random_watch_timeout_s, config.min_request_timeout_s, rng)
         self._dialer = dialer = dialer or TlsDialer(AgentTls(agents))
-        registry.outbound.use_agents(dialer)
-        self._flows, limits = _flow_control(config, registry, clock)
-        self._filters = filters = Filters(gate, audit, self._flows)
+        registry.outbound.set_agent_dialer(dialer)
+        self._flows, limits = _build_flow_control(config, registry, clock)
+        self._filters = filters = RequestFilters(gate, audit, self._flows)
         handler = RestHandler(
             intercept(verbs),
             gate,
@@ -207,12 +207,14 @@ class ApiServer:
             filters=filters,
             admit_connect=registry.admit_connect,
             aggregator=self._aggregator,
-            own=OwnRoutes(gate, metrics, Past(recorder, registry) if recorder else None, raft),
+            own=HistoryAndRaftHandler(
+                gate, metrics, HistoryReader(recorder, registry) if recorder else None, raft
+            ),
             rng=rng,
         )
-        self._tls = _optional_client(config.tls, config.tls_min_version)
+        self._tls = _rest_tls_context(config.tls, config.tls_min_version)
         self.http = SharedPortServer(
-            Cors(handler, config.origins) if config.origins else handler,
+            CorsMiddleware(handler, config.origins) if config.origins else handler,
             host=config.bind_address,
             port=config.secure_port,
             clock=clock,
@@ -224,10 +226,10 @@ class ApiServer:
             rng=rng,
         )
         if metrics.registry is not None:
-            levels = Levels(self.http.flight, registry.caches)
+            levels = GaugeCollector(self.http.flight, registry.caches)
             for collector in filter(None, (levels, audit, self._flows, self._aggregator)):
                 metrics.registry.register(collector)
-        self._usage = NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S)
+        self._usage = ResourceMetricsApi(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S)
 
     @cached_property
     def grpc(self) -> "GrpcServer":
@@ -253,31 +255,36 @@ class ApiServer:
             port=config.grpc_port,
             tls=config.tls,
             reuse_port=config.reuse_port,
-            accepted=self._filters.pace.call_accepted,
+            accepted=self._filters.pace.note_grpc_call,
         )
 
-    def in_process(self, user: User, manager: str = "") -> InProcessApi:
+    def in_process_client(self, user: User, manager: str = "") -> InProcessApi:
         """Return an API client for a component that runs in this process as `user`.
 
         The field manager `manager` defaults to the component's name.
         """
-        reviews = Reviews(self._gate, self._clock)
+        reviews = ReviewHandler(self._gate, self._clock)
         return InProcessApi(
-            self._registry, user, manager or user.component, self._usage, self._aggregator, reviews
+            self._registry,
+            user,
+            manager or user.default_field_manager,
+            self._usage,
+            self._aggregator,
+            reviews,
         )
 
-    def checks(self) -> dict[str, str]:
+    def readiness_checks(self) -> dict[str, str]:
         """Return the failure of each readiness check by name, "" if the check passes."""
         return {
             "etcd": self._store_failure,
             "informer-sync": "" if self._registry.synced.is_set() else "not filled yet",
-            **self._gate.checks(),
+            **self._gate.readiness_checks(),
         }
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         """Tell whether all readiness checks pass."""
-        return not any(self.checks().values())
+        return not any(self.readiness_checks().values())
 
     async def run(self, *, listen: bool = True) -> None:
         """Serve until cancelled, then drain. With `listen` false, no listener is started.
@@ -288,16 +295,16 @@ class ApiServer:
         async with asyncio.TaskGroup() as background:
             tasks = [
                 background.create_task(self._registry.run()),
-                background.create_task(self._probe(rpc)),
-                background.create_task(self._forget_deleted()),
+                background.create_task(self._probe_store(rpc)),
+                background.create_task(self._evict_deleted_kinds()),
                 background.create_task(self._aggregator.run()),
                 background.create_task(self._filters.sessions.run(self._registry)),
-                background.create_task(CertificateReload(self._tls, self._config.tls).run()),
+                background.create_task(TlsContextReloader(self._tls, self._config.tls).run()),
             ]
             if self._flows is not None:
                 tasks.append(background.create_task(self._flows.run()))
             if self._recorder is not None:
-                tasks.append(background.create_task(self._record(self._recorder)))
+                tasks.append(background.create_task(self._run_history_recorder(self._recorder)))
             if self._bootstrap is not None:
                 tasks.append(background.create_task(self._bootstrap(self._was_ready)))
             try:
@@ -316,17 +323,17 @@ class ApiServer:
     async def _serve_public_grpc(self, rpc: "GrpcServer") -> None:
         from wherry.apiserver.grpc.public.server import PublicGrpcServer
 
-        accepted = self._filters.pace.call_accepted
+        accepted = self._filters.pace.note_grpc_call
         public = PublicGrpcServer(rpc, self.http, watch_s=self._watch_s, accepted=accepted)
-        self.http.http2 = public.protocol
+        self.http.http2 = public.create_protocol
         self._tls.set_alpn_protocols(PROTOCOLS)
         await public.run()
 
-    async def _record(self, recorder: Recorder) -> None:
+    async def _run_history_recorder(self, recorder: HistoryRecorder) -> None:
         await self._registry.synced.wait()  # the caches go first
         await recorder.run()
 
-    async def _forget_deleted(self) -> None:
+    async def _evict_deleted_kinds(self) -> None:
         """Every two seconds, free the cached documents and metrics of deleted custom kinds.
 
         This is repeated because a request may finish after its kind was deleted.
@@ -336,11 +343,13 @@ class ApiServer:
             await asyncio.sleep(_FORGET_S)
             if version != catalogue.version:
                 version = catalogue.version
-                await self._documents.forget_deleted()
-            kinds = (row.kind for row in catalogue.rows)
-            self._metrics.keep_only({(kind.group, kind.version, kind.plural) for kind in kinds})
+                await self._documents.evict_stale_documents()
+            kinds = (row.kind for row in catalogue.served_resources)
+            self._metrics.drop_unserved_series(
+                {(kind.group, kind.version, kind.plural) for kind in kinds}
+            )
 
-    async def _probe(self, rpc: "GrpcServer | None") -> None:
+    async def _probe_store(self, rpc: "GrpcServer | None") -> None:
         """Probe the store regularly, and report readiness through gRPC health."""
         serving: bool | None = None
         while True:
@@ -352,18 +361,21 @@ class ApiServer:
                 self._store_failure = "no answer"
             except WherryError as error:
                 self._store_failure = str(error)
-            ready = self.ready
+            ready = self.is_ready
             if ready:
                 self._was_ready.set()
             if ready != serving:
                 serving = ready
                 if rpc is not None:
                     await rpc.set_serving(serving=ready)
-                log.info("ready" if ready else "not ready: %s", *([] if ready else [self.checks()]))
+                log.info(
+                    "ready" if ready else "not ready: %s",
+                    *([] if ready else [self.readiness_checks()]),
+                )
             await asyncio.sleep(_PROBE_S if ready else _PROBE_S / 20)
 
 
-def _flow_control(
+def _build_flow_control(
     config: ServerConfig, registry: Registry, clock: Clock
 ) -> tuple[FlowControl | None, Limits]:
     """Return API Priority and Fairness, and the in-flight limits left to the HTTP server.
@@ -378,11 +390,11 @@ def _flow_control(
     return flows, replace(limits, in_flight=0, mutating_in_flight=0)
 
 
-def _watch_s(least_s: float, rng: Random | None) -> float | None:
+def _random_watch_timeout_s(least_s: float, rng: Random | None) -> float | None:
     return least_s * (1 + rng.random()) if rng is not None and least_s else None
 
 
-def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:
+def _rest_tls_context(files: TlsFiles, least: TLSVersion) -> SSLContext:
     """Return the REST listener's TLS context: client certificates optional, HTTP/1.1."""
     context = server_context(files, require_client=False)
     context.minimum_version = least

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from wherry.http import HttpServer
-from wherry.http.connection import Connection
+from wherry.http.connection import ServerConnection
 
 PROTOCOLS: Final = ("http/1.1", "h2")
 """For ALPN, in the server's order of preference."""
@@ -22,12 +22,12 @@ class SharedPortServer(HttpServer):
 
     http2: Callable[[], asyncio.Protocol] | None = None
 
-    def _accept(self) -> Connection:
+    def _accept(self) -> ServerConnection:
         rest = super()._accept()
-        return rest if self.http2 is None else _Switch(rest, self.http2)  # type: ignore[return-value]  # asyncio takes any protocol
+        return rest if self.http2 is None else _AlpnSwitch(rest, self.http2)  # type: ignore[return-value]  # asyncio takes any protocol
 
 
-class _Switch(asyncio.Protocol):
+class _AlpnSwitch(asyncio.Protocol):
     """Stands in for a connection's protocol until the TLS handshake has chosen one."""
 
     def __init__(self, rest: asyncio.Protocol, http2: Callable[[], asyncio.Protocol]) -> None:

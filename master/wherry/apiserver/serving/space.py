@@ -16,13 +16,13 @@ from wherry.api.errors import InsufficientStorageError, ServiceUnavailableError,
 from wherry.apiserver.refusal import StoreDiskError
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     NoSpaceError,
     Op,
     Put,
     Range,
     RangeResult,
     Store,
-    Target,
     TxnResult,
 )
 from wherry.store.mvcc.entry import SPACE_EXCEEDED
@@ -33,7 +33,7 @@ T = TypeVar("T")
 _PROBE_S: Final = 30.0
 """A probe is a flush of every member's disk. A write that is refused shows the problem at once."""
 _PROBE_REFUSED_S: Final = 1.0
-_NEVER: Final = Compare(ESSENTIAL.key + b"-not", Target.VERSION, "<", 0)
+_NEVER: Final = Compare(ESSENTIAL.key + b"-not", CompareTarget.VERSION, "<", 0)
 _ALARM: Final = (
     f"{SPACE_EXCEEDED}: the store has raised the alarm NOSPACE, for its quota or a full disk. Make "
     "room (free space, or delete objects, compact and defragment), then run 'etcdctl alarm disarm'"
@@ -60,11 +60,11 @@ class SpaceMonitor:
         self._refusal: str | None = None
         self._disk_failure: str | None = None
 
-    def problem(self) -> str | None:
+    def why_writes_refused(self) -> str | None:
         """Return the cause and remedy if the store refuses writes, else None."""
         return self._refusal or self._disk_failure
 
-    def own_problem(self) -> str | None:
+    def health_problem(self) -> str | None:
         """Return why the store refuses writes, or None, for this process's own health report.
 
         The result is also None if the store shares its revision through memory: such a store is on
@@ -79,13 +79,13 @@ class SpaceMonitor:
         """
         while True:
             with contextlib.suppress(InsufficientStorageError, UnavailableError):
-                await self.explained(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
-                if self.problem():
+                await self.explain_failures(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
+                if self.why_writes_refused():
                     log.info("the store accepts writes again")
                 self._refusal = self._disk_failure = None
-            await asyncio.sleep(_PROBE_REFUSED_S if self.problem() else _PROBE_S)
+            await asyncio.sleep(_PROBE_REFUSED_S if self.why_writes_refused() else _PROBE_S)
 
-    async def explained(self, call: Awaitable[T]) -> T:
+    async def explain_failures(self, call: Awaitable[T]) -> T:
         """Await a store call; turn a space or disk failure into an error with cause and remedy.
 
         Raises:
@@ -101,13 +101,13 @@ class SpaceMonitor:
             self._refusal = why
             raise InsufficientStorageError(why) from error
         except UnavailableError as error:
-            self._disk_failure = _disk_failure(self._directory) if self._directory else None
+            self._disk_failure = _probe_disk(self._directory) if self._directory else None
             if self._disk_failure is not None:
                 raise StoreDiskError(self._disk_failure) from error
             raise
 
 
-def _disk_failure(directory: Path) -> str | None:
+def _probe_disk(directory: Path) -> str | None:
     """Write a test file in `directory`; return a message if its disk is full or read-only.
 
     A real write is needed: ext4 that turned read-only after an error does not say so in `statvfs`.
@@ -128,7 +128,7 @@ class MonitoredStore:
 
     def __init__(self, store: Store, monitor: SpaceMonitor, *, essential: bool = False) -> None:
         self._store = store
-        self._explained = monitor.explained
+        self._explained = monitor.explain_failures
         self._marks = [ESSENTIAL] if essential else []
         self.known_revision = store.known_revision
         self.watch = store.watch

@@ -9,14 +9,14 @@ from random import Random
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.reload import CertificateReload
+from wherry.process.reload import TlsContextReloader
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets, unix_path
+from wherry.store.rpc.net import SocketNetwork, unix_path
 from wherry.store.rpc.pin import ClusterPin, pin_file
-from wherry.store.rpc.survey import Survey
+from wherry.store.rpc.survey import MemberStatusPoller
 
 _MEMORY = "memory://"
 _ETCD = "etcd://"
@@ -24,15 +24,15 @@ _LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenedStore:
     """An opened store, with the task that reloads its client certificate, if there is one."""
 
     store: Store
-    reload: CertificateReload | None = None
-    survey: Survey | None = None
+    reload: TlsContextReloader | None = None
+    survey: MemberStatusPoller | None = None
     """Asks the store's members for their state; None unless the store is Wherry's own."""
 
-    async def prepare(self) -> None:
+    async def seed_memory_store(self) -> None:
         """Write a key to an in-memory store, to move it past revision 1 before the caches fill.
 
         Tests of operators watch from resourceVersion 1 to get 410 Gone.
@@ -50,7 +50,7 @@ def open_store(
     cluster: str = "",
     etcd: TlsFiles | None = None,
     holds: str = "",
-) -> Opened:
+) -> OpenedStore:
     """Return the store that the endpoints name; it connects when it is first used.
 
     Args:
@@ -72,14 +72,14 @@ def open_store(
     if not endpoints:
         raise ConfigError("--store is empty: give unix:///PATH, HOST:PORT or memory://")
     if list(endpoints) == [_MEMORY]:
-        return Opened(MemoryStore(clock))
-    pin = _pin(endpoints[0], cluster)
+        return OpenedStore(MemoryStore(clock))
+    pin = _cluster_id_pin(endpoints[0], cluster)
     addresses = [endpoint.removeprefix(_ETCD) for endpoint in endpoints]
     if endpoints[0].startswith(_ETCD) and not any("://" in address for address in addresses):
         for address in addresses:
             _host(address)
         local = all(_host(address) in _LOOPBACK for address in addresses)
-        return Opened(
+        return OpenedStore(
             EtcdStore(addresses, rng, tls=etcd or (None if local else tls), pin=pin, holds=holds)
         )
     for endpoint in endpoints:
@@ -93,15 +93,17 @@ def open_store(
             _host(endpoint)
     remote = not all(endpoint.startswith("unix://") for endpoint in endpoints)
     if not remote:
-        store = StoreClient(list(endpoints), Sockets(), rng, pin=pin)
-        return Opened(store, None, Survey(endpoints, Sockets(), pin))
+        store = StoreClient(list(endpoints), SocketNetwork(), rng, pin=pin)
+        return OpenedStore(store, None, MemberStatusPoller(endpoints, SocketNetwork(), pin))
     context = client_context(tls)
-    network = Sockets(client_tls=context)
+    network = SocketNetwork(client_tls=context)
     store = StoreClient(list(endpoints), network, rng, pin=pin)
-    return Opened(store, CertificateReload(context, tls), Survey(endpoints, network, pin))
+    return OpenedStore(
+        store, TlsContextReloader(context, tls), MemberStatusPoller(endpoints, network, pin)
+    )
 
 
-def _pin(first: str, cluster: str) -> ClusterPin:
+def _cluster_id_pin(first: str, cluster: str) -> ClusterPin:
     """Return how the store's cluster id is pinned: by `--store-cluster-id`, or by a local store.
 
     Raises:

@@ -16,7 +16,7 @@ import orjson
 
 from wherry.api.dialing import dial_failure
 from wherry.api.errors import BadGatewayError, UnavailableError, error_from_status
-from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
+from wherry.http.client import HEAD_BYTES, ClientConnection, ClientResponse, send_request
 from wherry.pki.certificates import identity
 from wherry.pki.node import HOLLOW_NODES
 
@@ -37,7 +37,7 @@ class AgentAddress:
 class Dialer(Protocol):
     """Opens connections to agents."""
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         """Open a connection to a node's agent.
 
         Raises:
@@ -49,7 +49,7 @@ class Dialer(Protocol):
 class TcpDialer:
     """Connects by TCP without TLS, to targets other than node agents."""
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         return await _connect(address, None)
 
 
@@ -64,7 +64,7 @@ class TlsDialer:
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
         self._context = context
 
-    async def dial(self, address: AgentAddress) -> Connection:
+    async def dial(self, address: AgentAddress) -> ClientConnection:
         """Connect to an agent; raise `BadGatewayError` if its certificate is another node's."""
         connection = await _connect(address, self._context())
         tls = connection.writer.get_extra_info("ssl_object")
@@ -78,7 +78,7 @@ class TlsDialer:
         return connection
 
 
-async def _connect(address: AgentAddress, context: ssl.SSLContext | None) -> Connection:
+async def _connect(address: AgentAddress, context: ssl.SSLContext | None) -> ClientConnection:
     try:
         async with asyncio.timeout(_CONNECT_S):
             reader, writer = await asyncio.open_connection(
@@ -88,16 +88,16 @@ async def _connect(address: AgentAddress, context: ssl.SSLContext | None) -> Con
         raise BadGatewayError(
             f"error dialing backend: dial tcp {address.host}:{address.port}: {dial_failure(error)}"
         ) from error
-    return Connection(reader, writer)
+    return ClientConnection(reader, writer)
 
 
-async def request(
+async def request_agent(
     dialer: Dialer,
     address: AgentAddress,
     method: str,
     target: str,
     headers: Sequence[tuple[str, str]],
-) -> Answer:
+) -> ClientResponse:
     """Send an HTTP request without a body to a node's agent; return once its headers arrive.
 
     Raises:
@@ -107,13 +107,13 @@ async def request(
     host = f"{address.host}:{address.port}"
     try:
         async with asyncio.timeout(_HEAD_S):
-            return await exchange(connection, method, target, [("Host", host), *headers])
+            return await send_request(connection, method, target, [("Host", host), *headers])
     except (UnavailableError, TimeoutError) as error:
         why = str(error) or "i/o timeout"
         raise BadGatewayError(f"error dialing backend: {host} did not respond: {why}") from error
 
 
-async def refusal(answer: Answer) -> dict[str, Any]:
+async def error_as_status(answer: ClientResponse) -> dict[str, Any]:
     """Return an agent's error response as a Status; plain text, as from a kubelet, is wrapped."""
     body = bytearray()
     async with aclosing(answer.body()) as pieces:

@@ -20,11 +20,11 @@ from urllib.parse import quote, urlsplit
 
 from wherry.api.errors import BadGatewayError, StatusError, UnavailableError
 from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, TcpDialer
-from wherry.apiserver.tunnel.proxy.target import Asked
-from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.tunnel.proxy.target import ProxyTarget
+from wherry.apiserver.tunnel.routes import NetworkRoute, RouteResolver
 from wherry.apiserver.tunnel.webhook_body import decompress, to_json
 from wherry.apiserver.verbs import User, Verbs
-from wherry.http.client import Answer, Connection, exchange
+from wherry.http.client import ClientConnection, ClientResponse, send_request
 from wherry.http.message import JSON
 from wherry.pki.server_trust import insecure_context, load_key_pair, verifying_context
 from wherry.pki.tls import modification_times
@@ -44,7 +44,7 @@ _PEM: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Backend:
+class OutboundBackend:
     """The address and TLS settings of a webhook or an aggregated API server.
 
     Attributes:
@@ -66,7 +66,7 @@ class Backend:
     identity: tuple[Path, Path] | None = None
 
     @classmethod
-    def of(cls, config: Mapping[str, Any]) -> "Backend":
+    def from_config(cls, config: Mapping[str, Any]) -> "OutboundBackend":
         """Read a webhook's `clientConfig` or an APIService's `spec`.
 
         Raises:
@@ -97,23 +97,23 @@ class Backend:
         return cls(host, port, path, named, config.get("caBundle", ""), insecure)
 
     @property
-    def authority(self) -> str:
+    def host_and_port(self) -> str:
         """`HOST:PORT`, as in a URL."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-class Outbound:
+class OutboundClient:
     """The API server's HTTPS client for webhooks and aggregated servers, with connection reuse.
 
     Every failure is an `UnavailableError` whose text says why.
     """
 
     def __init__(self, verbs: Verbs, rng: Random) -> None:
-        self._routes_by = partial(Routes, verbs, direct=TcpDialer(), rng=rng, revision="0")
+        self._routes_by = partial(RouteResolver, verbs, direct=TcpDialer(), rng=rng, revision="0")
         self._routes = self._routes_by(TcpDialer())
-        self._idle: dict[tuple[Way, str, ssl.SSLContext], list[Connection]] = {}
+        self._idle: dict[tuple[NetworkRoute, str, ssl.SSLContext], list[ClientConnection]] = {}
 
-    def use_agents(self, dialer: Dialer) -> None:
+    def set_agent_dialer(self, dialer: Dialer) -> None:
         """Reach pods through their nodes' agents by `dialer`, which has the client certificate."""
         self._routes = self._routes_by(dialer)
 
@@ -131,9 +131,11 @@ class Outbound:
             for connection in self._idle.popitem()[1]:
                 connection.writer.transport.abort()
 
-    async def post(self, client_config: Mapping[str, Any], body: bytes, *, timeout_s: int) -> bytes:
+    async def post_to_webhook(
+        self, client_config: Mapping[str, Any], body: bytes, *, timeout_s: int
+    ) -> bytes:
         """Send JSON to a webhook and return its successful answer as JSON."""
-        backend = Backend.of(client_config)
+        backend = OutboundBackend.from_config(client_config)
         target = f"{backend.path}?timeout={timeout_s}s"
         headers = [("Accept", JSON), ("Content-Type", JSON), ("Content-Length", str(len(body)))]
         status, answer = await self.fetch(
@@ -148,7 +150,7 @@ class Outbound:
 
     async def fetch(
         self,
-        backend: Backend,
+        backend: OutboundBackend,
         method: str,
         target: str,
         headers: Headers,
@@ -161,33 +163,35 @@ class Outbound:
         The request must be safe to repeat: it is sent again if a reused connection turns out
         closed.
         """
-        headers = [("Host", backend.authority), ("User-Agent", "kube-apiserver"), *headers]
+        headers = [("Host", backend.host_and_port), ("User-Agent", "kube-apiserver"), *headers]
         try:
             async with asyncio.timeout(timeout_s):
-                way, tls = await self.locate(backend)
+                way, tls = await self.resolve_route(backend)
                 key, answer = (way, backend.host, tls), None
-                if (idle := self._take(key)) is not None:
+                if (idle := self._take_idle_connection(key)) is not None:
                     with suppress(UnavailableError):  # the server has just closed it
-                        answer = await exchange(idle, method, target, headers, body)
+                        answer = await send_request(idle, method, target, headers, body)
                 if answer is None:
-                    way, connection = await self._open(backend, way, tls)
+                    way, connection = await self._connect_with_failover(backend, way, tls)
                     key = (way, backend.host, tls)
-                    answer = await exchange(connection, method, target, headers, body)
-                content = await self._read(key, answer)
+                    answer = await send_request(connection, method, target, headers, body)
+                content = await self._read_body_and_release(key, answer)
                 return answer.status, decompress(content, answer.headers, _MAX_BYTES)
         except (UnavailableError, BadGatewayError, TimeoutError) as error:
             why = "context deadline exceeded" if isinstance(error, TimeoutError) else error
-            url = f"https://{backend.authority}{target}"
+            url = f"https://{backend.host_and_port}{target}"
             raise UnavailableError(f'{method.title()} "{url}": {why}') from error
 
-    async def connect(self, backend: Backend) -> Connection:
+    async def connect(self, backend: OutboundBackend) -> ClientConnection:
         """Open a new TLS connection to `backend`, outside the pool; the caller closes it."""
-        _, connection = await self._open(backend, *await self.locate(backend))
+        _, connection = await self._connect_with_failover(
+            backend, *await self.resolve_route(backend)
+        )
         return connection
 
-    async def _open(
-        self, backend: Backend, way: Way, tls: ssl.SSLContext
-    ) -> tuple[Way, Connection]:
+    async def _connect_with_failover(
+        self, backend: OutboundBackend, way: NetworkRoute, tls: ssl.SSLContext
+    ) -> tuple[NetworkRoute, ClientConnection]:
         """Connect along `way`, or else to an endpoint on another node.
 
         A pod stays a ready endpoint while its agent restarts, although it cannot be reached.
@@ -201,27 +205,31 @@ class Outbound:
                     raise
                 failed.append(way.agent)
                 try:
-                    way = await self._way(backend, besides=failed)
+                    way = await self._find_route(backend, besides=failed)
                 except UnavailableError:
                     raise error from None
 
-    async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
+    async def resolve_route(self, backend: OutboundBackend) -> tuple[NetworkRoute, ssl.SSLContext]:
         """Return the route to `backend`, and the TLS context that verifies its certificate."""
-        return await self._way(backend), tls_of(backend)
+        return await self._find_route(backend), backend_tls_context(backend)
 
-    async def _way(self, backend: Backend, besides: Sequence[AgentAddress] = ()) -> Way:
+    async def _find_route(
+        self, backend: OutboundBackend, besides: Sequence[AgentAddress] = ()
+    ) -> NetworkRoute:
         if backend.service is None:
-            return Way(backend.host, backend.port, secure=True)
+            return NetworkRoute(backend.host, backend.port, secure=True)
         namespace, name = backend.service
-        asked = Asked(name, str(backend.port), "https")
+        asked = ProxyTarget(name, str(backend.port), "https")
         try:
-            return await self._routes.to_service(
+            return await self._routes.route_to_service(
                 API_SERVER, namespace, asked, pods_only=False, besides=besides
             )
         except StatusError as error:
             raise UnavailableError(error.message) from error
 
-    def _take(self, key: tuple[Way, str, ssl.SSLContext]) -> Connection | None:
+    def _take_idle_connection(
+        self, key: tuple[NetworkRoute, str, ssl.SSLContext]
+    ) -> ClientConnection | None:
         while self._idle.get(key):
             connection = self._idle[key].pop()
             if not (connection.reader.at_eof() or connection.writer.is_closing()):
@@ -229,7 +237,9 @@ class Outbound:
             connection.writer.transport.abort()
         return None
 
-    async def _read(self, key: tuple[Way, str, ssl.SSLContext], answer: Answer) -> bytes:
+    async def _read_body_and_release(
+        self, key: tuple[NetworkRoute, str, ssl.SSLContext], answer: ClientResponse
+    ) -> bytes:
         try:
             return b"" if answer.status == 101 else await answer.read(_MAX_BYTES)
         finally:
@@ -244,11 +254,13 @@ def pem_certificates(text: str) -> list[str]:
     return [f"{block}\n" for block in _PEM.findall(text)]
 
 
-def tls_of(backend: Backend) -> ssl.SSLContext:
+def backend_tls_context(backend: OutboundBackend) -> ssl.SSLContext:
     """Return the TLS context for `backend`, with its CA bundle and our client certificate."""
     try:
         written = modification_times(backend.identity or ())
-        return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)
+        return _build_tls_context(
+            backend.ca_bundle, backend.identity, written, insecure=backend.insecure
+        )
     except OSError as error:
         raise UnavailableError(f"unable to load the client certificate: {error}") from error
     except ValueError as error:
@@ -256,7 +268,7 @@ def tls_of(backend: Backend) -> ssl.SSLContext:
 
 
 @lru_cache(256)
-def _context(
+def _build_tls_context(
     ca_bundle: str, identity: tuple[Path, Path] | None, _written: object, *, insecure: bool
 ) -> ssl.SSLContext:
     if insecure:

@@ -11,7 +11,7 @@ import msgspec
 from wherry.api.dialing import AGENT_IP
 from wherry.api.errors import BadRequestError, Cause, InvalidError
 from wherry.api.objects import Decoder, NodeAddress, ObjectMeta, View
-from wherry.http.message import Query, Request
+from wherry.http.message import QueryParameters, Request
 
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 AGENT_PORT = 10250
@@ -26,7 +26,7 @@ _WEBSOCKET = (
 _LEAST = {"tailLines": 0, "limitBytes": 1, "sinceSeconds": 1}
 
 
-class Named(View, frozen=True):
+class NamedContainer(View, frozen=True):
     """A container of a pod's spec, of which only the name is decoded."""
 
     name: str = ""
@@ -36,9 +36,9 @@ class StreamPodSpec(View, frozen=True):
     """The part of a pod's spec that streams need: its node and its containers' names."""
 
     node_name: str = ""
-    containers: tuple[Named, ...] = ()
-    init_containers: tuple[Named, ...] = ()
-    ephemeral_containers: tuple[Named, ...] = ()
+    containers: tuple[NamedContainer, ...] = ()
+    init_containers: tuple[NamedContainer, ...] = ()
+    ephemeral_containers: tuple[NamedContainer, ...] = ()
 
 
 class StreamPod(View, frozen=True):
@@ -74,7 +74,7 @@ class StreamNode(View, frozen=True):
     status: StreamNodeStatus = StreamNodeStatus()
 
     @property
-    def address(self) -> tuple[str, int]:
+    def agent_address(self) -> tuple[str, int]:
         """Return host and port of the agent; host is "" while none is known."""
         first = {a.type: a.address for a in reversed(self.status.addresses)}
         host = first.get(AGENT_IP) or first.get("InternalIP", "")
@@ -112,7 +112,7 @@ def choose_container(pod: StreamPod, asked: str) -> str:
     raise BadRequestError(message)
 
 
-def node_of(pod: StreamPod) -> str:
+def pod_node_name(pod: StreamPod) -> str:
     """Return the pod's `spec.nodeName`.
 
     Raises:
@@ -123,7 +123,7 @@ def node_of(pod: StreamPod) -> str:
     return pod.spec.node_name
 
 
-def agent_target(pod: StreamPod, subresource: str, query: Query) -> str:
+def agent_url_path(pod: StreamPod, subresource: str, query: QueryParameters) -> str:
     """Return the agent's URL path and query for a pod's log, exec, attach or portforward.
 
     Raises:
@@ -133,10 +133,10 @@ def agent_target(pod: StreamPod, subresource: str, query: Query) -> str:
     where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
     if subresource == "portforward":
         ports = [p for p in (*query.texts("ports"), *query.texts("port")) if p]
-        return _join(f"/portForward/{where}", [("port", ",".join(ports))] if ports else [])
+        return _with_query(f"/portForward/{where}", [("port", ",".join(ports))] if ports else [])
     container = quote(choose_container(pod, query.text("container")))
     if subresource == "log":
-        return _join(f"/containerLogs/{where}/{container}", _log_parameters(query))
+        return _with_query(f"/containerLogs/{where}/{container}", _log_parameters(query))
     parameters = [("command", value) for value in query.texts("command")]
     if subresource == "exec" and not parameters:
         raise BadRequestError("you must specify at least one command for the container")
@@ -145,10 +145,10 @@ def agent_target(pod: StreamPod, subresource: str, query: Query) -> str:
             parameters.append((theirs, "1"))
     if query.flag("tty"):
         parameters.append(("tty", "1"))
-    return _join(f"/{subresource}/{where}/{container}", parameters)
+    return _with_query(f"/{subresource}/{where}/{container}", parameters)
 
 
-def _log_parameters(query: Query) -> list[tuple[str, str]]:
+def _log_parameters(query: QueryParameters) -> list[tuple[str, str]]:
     parameters = [
         (flag, "true") for flag in ("follow", "previous", "timestamps") if query.flag(flag)
     ]
@@ -174,11 +174,11 @@ def _log_parameters(query: Query) -> list[tuple[str, str]]:
     return parameters
 
 
-def _join(path: str, parameters: Sequence[tuple[str, str]]) -> str:
+def _with_query(path: str, parameters: Sequence[tuple[str, str]]) -> str:
     return f"{path}?{urlencode(parameters)}" if parameters else path
 
 
-def asks_for_v5(request: Request) -> bool:
+def offers_websocket_v5(request: Request) -> bool:
     """Tell whether a request is the handshake of a WebSocket that offers v5."""
     offered = map(str.strip, request.headers.get("sec-websocket-protocol", "").split(","))
     is_websocket = request.headers.get("upgrade", "").lower() == "websocket"

@@ -19,28 +19,28 @@ from wherry.api.objects.view import Decoder
 from wherry.apiserver.tunnel.agent import (
     AgentAddress,
     Dialer,
-    refusal,
+    error_as_status,
 )
-from wherry.apiserver.tunnel.agent import request as ask_agent
+from wherry.apiserver.tunnel.agent import request_agent as ask_agent
 from wherry.apiserver.tunnel.pod import decode_node
 from wherry.apiserver.tunnel.proxy.target import (
-    Asked,
-    Candidate,
     ProxyPod,
+    ProxyTarget,
+    ReadyEndpoint,
     check_address,
     decode_endpoints,
     decode_pod,
     decode_slice,
-    no_endpoints,
-    of_endpoints,
-    of_slices,
+    no_endpoints_error,
+    parse_port_number,
     pod_port,
-    port_number,
-    service_port,
-    unreachable,
+    ready_from_endpoints,
+    ready_from_slices,
+    service_port_name,
+    unreachable_error,
 )
 from wherry.apiserver.verbs import ApiRequest, ListOptions, User, Verbs
-from wherry.http.client import Connection
+from wherry.http.client import ClientConnection
 from wherry.kinds.catalogue import BUILT_IN
 
 _HANDSHAKE_S = 10.0
@@ -49,7 +49,7 @@ _decode_service = Decoder(Service)
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class NetworkRoute:
     """The route from the API server to a proxy target, a webhook or an aggregated server.
 
     Without `agent`, the API server dials `host` and `port` itself. With `agent` and `pod`
@@ -63,8 +63,8 @@ class Way:
     pod: str = ""
 
 
-class Routes:
-    """Resolves pods, Services and nodes to a network route (`Way`), and connects.
+class RouteResolver:
+    """Resolves pods, Services and nodes to a network route (`NetworkRoute`), and connects.
 
     Args:
         verbs: Reads the pods, Services, endpoints and nodes.
@@ -83,7 +83,7 @@ class Routes:
         self._rng = rng
         self._revision = revision
 
-    async def to(self, request: ApiRequest, asked: Asked) -> Way:
+    async def route_for_request(self, request: ApiRequest, asked: ProxyTarget) -> NetworkRoute:
         """Return the route to the pod, Service or node of a request for the `proxy` subresource.
 
         Raises:
@@ -91,22 +91,22 @@ class Routes:
         """
         user = request.user
         if request.resource.kind == kinds.NODE:
-            return await self._to_node(user, asked)
+            return await self._route_to_node(user, asked)
         if request.resource.kind == kinds.SERVICE:
-            return await self.to_service(user, request.namespace, asked, pods_only=True)
-        pod = decode_pod(await self._get(user, kinds.POD, request.namespace, asked.name))
+            return await self.route_to_service(user, request.namespace, asked, pods_only=True)
+        pod = decode_pod(await self._get_object(user, kinds.POD, request.namespace, asked.name))
         address = next(iter(pod.addresses), "")
-        return await self._to_pod(user, pod, address, pod_port(pod, asked), asked)
+        return await self._route_to_pod(user, pod, address, pod_port(pod, asked), asked)
 
-    async def to_service(
+    async def route_to_service(
         self,
         user: User,
         namespace: str,
-        asked: Asked,
+        asked: ProxyTarget,
         *,
         pods_only: bool,
         besides: Collection[AgentAddress] = (),
-    ) -> Way:
+    ) -> NetworkRoute:
         """Return the route to a ready endpoint of the Service `asked`, by no agent of `besides`.
 
         Without `pods_only`, an ExternalName or an endpoint that is not a pod is allowed too.
@@ -114,20 +114,24 @@ class Routes:
         Raises:
             StatusError: the Service or its port does not exist, or it has no usable endpoint.
         """
-        spec = _decode_service(await self._get(user, kinds.SERVICE, namespace, asked.name)).spec
+        spec = _decode_service(
+            await self._get_object(user, kinds.SERVICE, namespace, asked.name)
+        ).spec
         if spec.type == "ExternalName" and not pods_only:
-            return Way(spec.external_name, port_number(asked.port), asked.secure)
-        port = service_port(spec.ports, asked)
-        found = await self._candidates(user, namespace, asked.name, port, pods_only=pods_only)
+            return NetworkRoute(spec.external_name, parse_port_number(asked.port), asked.uses_https)
+        port = service_port_name(spec.ports, asked)
+        found = await self._ready_endpoints(user, namespace, asked.name, port, pods_only=pods_only)
         if self._rng is not None:
             self._rng.shuffle(found)
         for one in found:
-            way = await self._to_endpoint(user, namespace, one, asked)
+            way = await self._route_to_endpoint(user, namespace, one, asked)
             if way is not None and way.agent not in besides:
                 return way
-        raise no_endpoints(asked.name)
+        raise no_endpoints_error(asked.name)
 
-    async def open(self, way: Way, tls: ssl.SSLContext, server_name: str) -> Connection:
+    async def open(
+        self, way: NetworkRoute, tls: ssl.SSLContext, server_name: str
+    ) -> ClientConnection:
         """Open a connection along the route `way`, with TLS if `way.secure`.
 
         Raises:
@@ -148,7 +152,7 @@ class Routes:
             raise UnavailableError(dial_failure(error)) from error
         return connection
 
-    async def _dial(self, way: Way) -> Connection:
+    async def _dial(self, way: NetworkRoute) -> ClientConnection:
         if way.agent is None:
             return await self._direct.dial(AgentAddress("", way.host, way.port))
         if not way.pod:
@@ -156,63 +160,65 @@ class Routes:
         target = f"/dial/{way.pod}?port={way.port}"
         answer = await ask_agent(self._dialer, way.agent, "GET", target, _DIAL)
         if answer.status != 101:
-            raise UnavailableError(str((await refusal(answer)).get("message", "")))
+            raise UnavailableError(str((await error_as_status(answer)).get("message", "")))
         return answer.connection
 
-    async def _get(self, user: User, kind: Kind, namespace: str, name: str) -> bytes:
+    async def _get_object(self, user: User, kind: Kind, namespace: str, name: str) -> bytes:
         request = ApiRequest("get", BUILT_IN[kind], namespace, name, user=user)
         return await self._verbs.get(request, self._revision)
 
-    async def _to_node(self, user: User, asked: Asked) -> Way:
-        host, port = await self._agent(user, asked.name)
+    async def _route_to_node(self, user: User, asked: ProxyTarget) -> NetworkRoute:
+        host, port = await self._agent_address(user, asked.name)
         if asked.port in ("", str(port)):
-            return Way(host, port, agent=AgentAddress(asked.name, host, port))
+            return NetworkRoute(host, port, agent=AgentAddress(asked.name, host, port))
         check_address(host)
-        return Way(host, port_number(asked.port), asked.secure)
+        return NetworkRoute(host, parse_port_number(asked.port), asked.uses_https)
 
-    async def _agent(self, user: User, node: str) -> tuple[str, int]:
-        host, port = decode_node(await self._get(user, kinds.NODE, "", node)).address
+    async def _agent_address(self, user: User, node: str) -> tuple[str, int]:
+        host, port = decode_node(await self._get_object(user, kinds.NODE, "", node)).agent_address
         if not host:
-            raise unreachable(f"node {node} has no address")
+            raise unreachable_error(f"node {node} has no address")
         return host, port
 
-    async def _to_pod(
-        self, user: User, pod: ProxyPod, address: str, port: int, asked: Asked
-    ) -> Way:
+    async def _route_to_pod(
+        self, user: User, pod: ProxyPod, address: str, port: int, asked: ProxyTarget
+    ) -> NetworkRoute:
         check_address(address)
         node = pod.spec.node_name
         try:
-            agent = AgentAddress(node, *await self._agent(user, node))
+            agent = AgentAddress(node, *await self._agent_address(user, node))
         except NotFoundError as error:
-            raise unreachable(f"no such node {node}") from error
+            raise unreachable_error(f"no such node {node}") from error
         where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
-        return Way(address, port, asked.secure, agent, where)
+        return NetworkRoute(address, port, asked.uses_https, agent, where)
 
-    async def _candidates(
+    async def _ready_endpoints(
         self, user: User, namespace: str, service: str, port: str, *, pods_only: bool
-    ) -> list[Candidate]:
+    ) -> list[ReadyEndpoint]:
         options = ListOptions(f"kubernetes.io/service-name={service}", revision=self._revision)
         slices = ApiRequest("list", BUILT_IN[kinds.ENDPOINT_SLICE], namespace, user=user)
         page = await self._verbs.list(slices, options)
         if page.items:
-            return of_slices(map(decode_slice, page.items), port, namespace, pods_only=pods_only)
+            return ready_from_slices(
+                map(decode_slice, page.items), port, namespace, pods_only=pods_only
+            )
         try:  # a cluster without the controller that makes slices
-            raw = await self._get(user, kinds.ENDPOINTS, namespace, service)
+            raw = await self._get_object(user, kinds.ENDPOINTS, namespace, service)
         except NotFoundError:
             return []
-        return of_endpoints(decode_endpoints(raw), port, namespace)
+        return ready_from_endpoints(decode_endpoints(raw), port, namespace)
 
-    async def _to_endpoint(
-        self, user: User, namespace: str, one: Candidate, asked: Asked
-    ) -> Way | None:
+    async def _route_to_endpoint(
+        self, user: User, namespace: str, one: ReadyEndpoint, asked: ProxyTarget
+    ) -> NetworkRoute | None:
         """Return the route to an endpoint; None if its pod is gone or has another IP."""
         if not one.pod:
             check_address(one.address)
-            return Way(one.address, one.port, asked.secure)
+            return NetworkRoute(one.address, one.port, asked.uses_https)
         try:
-            pod = decode_pod(await self._get(user, kinds.POD, namespace, one.pod))
+            pod = decode_pod(await self._get_object(user, kinds.POD, namespace, one.pod))
         except NotFoundError:
             return None
         if one.address not in pod.addresses:
             return None
-        return await self._to_pod(user, pod, one.address, one.port, asked)
+        return await self._route_to_pod(user, pod, one.address, one.port, asked)

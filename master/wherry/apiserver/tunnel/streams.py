@@ -13,34 +13,41 @@ from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, LogQuery
 from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.api.objects.pod_network import CONNECT, SOCKETS, WRITTEN
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
-from wherry.apiserver.access.gate import Gate, authorize
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.access.gate import AuthGate, require_authorized
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent import (
     AgentAddress,
     Dialer,
-    refusal,
+    error_as_status,
 )
 from wherry.apiserver.tunnel.agent import (
-    request as ask_agent,
+    request_agent as ask_agent,
 )
 from wherry.apiserver.tunnel.pod import (
     StreamPod,
-    agent_target,
-    asks_for_v5,
+    agent_url_path,
     decode_node,
     decode_pod,
-    node_of,
+    offers_websocket_v5,
+    pod_node_name,
     websocket_protocols,
 )
-from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User, Verbs, check_segment
-from wherry.http.client import Answer, Connection
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    ListOptions,
+    RequestAttributes,
+    User,
+    Verbs,
+    check_path_segment,
+)
+from wherry.http.client import ClientConnection, ClientResponse
 from wherry.http.message import (
     NO_CACHE,
-    Query,
+    QueryParameters,
     Reply,
     Request,
     Response,
-    Stream,
+    StreamingResponse,
     Tunnel,
     Upgrade,
 )
@@ -51,7 +58,7 @@ _NODE = BUILT_IN[kinds.NODE]
 _NAMESPACE = BUILT_IN[kinds.NAMESPACE]
 _CLAIM = BUILT_IN[kinds.PERSISTENT_VOLUME_CLAIM]
 _VOLUME = BUILT_IN[kinds.PERSISTENT_VOLUME]
-_ALL_LOGS = Attributes("get", version="v1", resource="pods", subresource="log")
+_ALL_LOGS = RequestAttributes("get", version="v1", resource="pods", subresource="log")
 _EPOCH = "1970-01-01T00:00:00Z"
 _CHUNK = 64 * 1024
 _PASSED_ON = ("x-stream-protocol-version", "sec-websocket-key", "sec-websocket-version", "origin")
@@ -70,25 +77,29 @@ _decode_volume = Decoder(PersistentVolume)
 class PodStreams:
     """Serves the pod subresources `log`, `exec`, `attach` and `portforward` through the agents."""
 
-    def __init__(self, verbs: Verbs, dialer: Dialer, metrics: Metrics, gate: Gate) -> None:
+    def __init__(
+        self, verbs: Verbs, dialer: Dialer, metrics: RequestMetrics, gate: AuthGate
+    ) -> None:
         self._gate = gate
         self._verbs = verbs
         self._dialer = dialer
         self._metrics = metrics
 
-    async def log(self, request: ApiRequest, query: Query) -> Reply:
+    async def serve_log(self, request: ApiRequest, query: QueryParameters) -> Reply:
         """Return a container's log as text, as the agent sends it."""
         if request.name == ALL_PODS:
-            return await self._search(request, query)
-        pod = await self._pod(request)
-        target = agent_target(pod, "log", query)
-        address = await self._address(node_of(pod), request.user)
+            return await self._serve_log_search(request, query)
+        pod = await self._get_pod(request)
+        target = agent_url_path(pod, "log", query)
+        address = await self._agent_address(pod_node_name(pod), request.user)
         answer = await ask_agent(self._dialer, address, "GET", target, [("Connection", "close")])
         if answer.status != 200:
-            return await _failure(answer)
-        return Stream(self._copy(request, answer), content_type="text/plain", headers=[NO_CACHE])
+            return await _agent_error_response(answer)
+        return StreamingResponse(
+            self._stream_body(request, answer), content_type="text/plain", headers=[NO_CACHE]
+        )
 
-    async def _search(self, request: ApiRequest, query: Query) -> Reply:
+    async def _serve_log_search(self, request: ApiRequest, query: QueryParameters) -> Reply:
         """Serve a log search across pods, as `wherry.api.log_search` defines it.
 
         Without `?node=`, return the names of all nodes; with it, stream the results of that node.
@@ -97,51 +108,55 @@ class PodStreams:
         namespace = None
         if everywhere or asked.deleted:
             # A right in a namespace says nothing about an earlier one of its name.
-            authorize(self._gate, request.user, _ALL_LOGS)
+            require_authorized(self._gate, request.user, _ALL_LOGS)
         else:
-            namespace = await self._namespace(request, "")
+            namespace = await self._get_namespace_metadata(request, "")
         if not (node := query.text("node")):
             listing = ApiRequest("list", _NODE, user=request.user)
             nodes = (await self._verbs.list(listing, ListOptions())).items
             names = [decode_node(raw).metadata.name for raw in nodes]
             return Response(body=orjson.dumps({"nodes": names}), headers=[NO_CACHE])
-        check_segment("node", node)
+        check_path_segment("node", node)
         created = _EPOCH if namespace is None else namespace.creation_timestamp or ""
         parameters = asked.parameters() | {"node": node, "namespaceCreated": created}
         # An older agent would take `-` for a namespace without pods, and report no error.
         path = "/logSearch" if everywhere else f"/logSearch/{quote(request.namespace, safe='')}"
         target = f"{path}?{urlencode(parameters)}"
-        address = await self._address(node, request.user)
+        address = await self._agent_address(node, request.user)
         answer = await ask_agent(self._dialer, address, "GET", target, [("Connection", "close")])
         if answer.status == 400:
-            return await _failure(answer)
+            return await _agent_error_response(answer)
         if answer.status != 200:  # a 403 or 404 of one agent must not end the whole search
-            message = (await refusal(answer)).get("message", "")
+            message = (await error_as_status(answer)).get("message", "")
             raise BadGatewayError(f"its agent cannot search logs, and may be older: {message}")
         if namespace is None:
-            return Stream(self._copy(request, answer), headers=[NO_CACHE])
-        return Stream(self._while_namespace(request, answer, namespace), headers=[NO_CACHE])
+            return StreamingResponse(self._stream_body(request, answer), headers=[NO_CACHE])
+        return StreamingResponse(
+            self._stream_until_namespace_gone(request, answer, namespace), headers=[NO_CACHE]
+        )
 
-    async def _while_namespace(
-        self, request: ApiRequest, answer: Answer, namespace: ObjectMeta
+    async def _stream_until_namespace_gone(
+        self, request: ApiRequest, answer: ClientResponse, namespace: ObjectMeta
     ) -> AsyncGenerator[bytes, None]:
         """Stream an agent's log search results until `namespace` is deleted or re-created.
 
         The user's rights do not carry over to a new namespace of the same name.
         """
-        async with aclosing(self._copy(request, answer)) as pieces:
+        async with aclosing(self._stream_body(request, answer)) as pieces:
             with suppress(NotFoundError):
                 async for piece in pieces:
-                    current = await self._namespace(request, namespace.resource_version)
+                    current = await self._get_namespace_metadata(
+                        request, namespace.resource_version
+                    )
                     if current.uid != namespace.uid:
                         return
                     yield piece
 
-    async def _namespace(self, request: ApiRequest, revision: str) -> ObjectMeta:
+    async def _get_namespace_metadata(self, request: ApiRequest, revision: str) -> ObjectMeta:
         asking = ApiRequest("get", _NAMESPACE, "", request.namespace, user=request.user)
         return _decode_metadata(await self._verbs.get(asking, revision)).metadata
 
-    async def connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+    async def connect(self, request: ApiRequest, http: Request, query: QueryParameters) -> Reply:
         """Forward an exec, attach or port-forward to the pod's agent, and upgrade the connection.
 
         Raises:
@@ -149,62 +164,68 @@ class PodStreams:
                 kubectl then tries SPDY by itself.
         """
         if not http.upgrade and (target := _network_target(request, query)):
-            return await self._ask_about_network(request, target)
+            return await self._forward_network_query(request, target)
         translator, method = None, http.method
         if request.name == ALL_PODS and request.subresource == "exec" and query.text("claim"):
             if not http.upgrade:
                 raise BadRequestError("Upgrade request required")
-            node, target = await self._claim_files(request, query)
+            node, target = await self._pvc_files_target(request, query)
             headers = [("Connection", "Upgrade"), ("Upgrade", "tcp")]
         else:
-            pod = await self._pod(request)
-            target = agent_target(pod, request.subresource, query)
-            if request.subresource != "portforward" and asks_for_v5(http):
+            pod = await self._get_pod(request)
+            target = agent_url_path(pod, request.subresource, query)
+            if request.subresource != "portforward" and offers_websocket_v5(http):
                 from wherry.apiserver.tunnel.translator import (  # loads wsproto
                     SPDY_HEADERS,
-                    Translator,
+                    WebSocketSpdyTranslator,
                 )
 
-                translator, method, headers = Translator(http, query), "POST", list(SPDY_HEADERS)
+                translator, method, headers = (
+                    WebSocketSpdyTranslator(http, query),
+                    "POST",
+                    list(SPDY_HEADERS),
+                )
             else:
                 headers = _upgrade_headers(http)
-            node = node_of(pod)
-        address = await self._address(node, request.user)
+            node = pod_node_name(pod)
+        address = await self._agent_address(node, request.user)
         answer = await ask_agent(self._dialer, address, method, target, headers)
         if answer.status != 101:
-            return await _failure(answer)
+            return await _agent_error_response(answer)
 
         async def run(tunnel: Tunnel) -> None:
-            self._metrics.opened("rest", request.attributes)
+            self._metrics.long_running_started("rest", request.attributes)
             try:
                 if translator is not None:
                     await translator.run(tunnel, answer.connection)
                 else:
                     await tunnel.write(answer.head)
-                    await relay(tunnel, answer.connection)
+                    await relay_streams(tunnel, answer.connection)
             finally:
                 answer.connection.writer.close()
-                self._metrics.closed("rest", request.attributes)
+                self._metrics.long_running_ended("rest", request.attributes)
 
         return Upgrade(run)
 
-    async def _claim_files(self, request: ApiRequest, query: Query) -> tuple[str, str]:
+    async def _pvc_files_target(
+        self, request: ApiRequest, query: QueryParameters
+    ) -> tuple[str, str]:
         """Return the node and the agent's path for `pods/-/exec?claim=NAME&action=`.
 
         The user needs `create` on pods and pods/exec, with which they could read the claim anyway.
         """
         user, namespace, name = request.user, request.namespace, query.text("claim")
         for subresource in ("", "exec"):
-            asked = Attributes("create", "", "v1", "pods", subresource, namespace)
-            authorize(self._gate, user, asked)
+            asked = RequestAttributes("create", "", "v1", "pods", subresource, namespace)
+            require_authorized(self._gate, user, asked)
         if query.text("action") not in ("measure", "export", "import"):
             raise BadRequestError("action must be measure, export or import")
-        check_segment("claim", name)
+        check_path_segment("claim", name)
         raw = await self._verbs.get(ApiRequest("get", _CLAIM, namespace, name, user=user))
         claim = _decode_claim(raw)
         if not claim.bound:
             raise BadRequestError(f"PVC {name} has no volume: no pod has used it yet")
-        check_segment("volume", claim.spec.volume_name)
+        check_path_segment("volume", claim.spec.volume_name)
         raw = await self._verbs.get(
             ApiRequest("get", _VOLUME, "", claim.spec.volume_name, user=user)
         )
@@ -215,42 +236,46 @@ class PodStreams:
         node = local_path.owner(volume.metadata.annotations)
         return node, f"/volumes/{volume.metadata.name}?{parameters}"
 
-    async def _ask_about_network(self, request: ApiRequest, target: str) -> Reply:
-        address = await self._address(node_of(await self._pod(request)), request.user)
+    async def _forward_network_query(self, request: ApiRequest, target: str) -> Reply:
+        address = await self._agent_address(
+            pod_node_name(await self._get_pod(request)), request.user
+        )
         headers = [("Connection", "close"), ("Content-Length", "0")]
         answer = await ask_agent(self._dialer, address, "POST", target, headers)
         if answer.status != 200:
-            return await _failure(answer)
-        return Stream(self._copy(request, answer), headers=[NO_CACHE])
+            return await _agent_error_response(answer)
+        return StreamingResponse(self._stream_body(request, answer), headers=[NO_CACHE])
 
-    async def _pod(self, request: ApiRequest) -> StreamPod:
+    async def _get_pod(self, request: ApiRequest) -> StreamPod:
         raw = await self._verbs.get(
             ApiRequest("get", _POD, request.namespace, request.name, user=request.user)
         )
         return decode_pod(raw)
 
-    async def _address(self, node_name: str, user: User) -> AgentAddress:
+    async def _agent_address(self, node_name: str, user: User) -> AgentAddress:
         try:
             raw = await self._verbs.get(ApiRequest("get", _NODE, "", node_name, user=user))
         except NotFoundError as error:
             raise BadGatewayError(f"error dialing backend: no such node {node_name}") from error
-        host, port = decode_node(raw).address
+        host, port = decode_node(raw).agent_address
         if not host:
             raise BadGatewayError(f"error dialing backend: node {node_name} has no address")
         return AgentAddress(node_name, host, port)
 
-    async def _copy(self, request: ApiRequest, answer: Answer) -> AsyncGenerator[bytes, None]:
-        self._metrics.opened("rest", request.attributes)
+    async def _stream_body(
+        self, request: ApiRequest, answer: ClientResponse
+    ) -> AsyncGenerator[bytes, None]:
+        self._metrics.long_running_started("rest", request.attributes)
         body = answer.body()
         try:
             async for piece in body:
                 yield piece
         finally:
             await body.aclose()
-            self._metrics.closed("rest", request.attributes)
+            self._metrics.long_running_ended("rest", request.attributes)
 
 
-def _network_target(request: ApiRequest, query: Query) -> str:
+def _network_target(request: ApiRequest, query: QueryParameters) -> str:
     """Return the agent's path for a request about a pod's sockets, files or connections, else ""."""
     pod = f"{quote(request.namespace, safe='')}/{quote(request.name, safe='')}"
     if request.subresource == "portforward" and query.flag(SOCKETS):
@@ -278,17 +303,17 @@ def _upgrade_headers(http: Request) -> list[tuple[str, str]]:
     return headers
 
 
-async def _failure(answer: Answer) -> Response:
+async def _agent_error_response(answer: ClientResponse) -> Response:
     """Return an agent's error as a Status response; a code below 400 becomes 502."""
     # Only an upgrade or a log is a valid answer.
     code = answer.status if 400 <= answer.status < 600 else 502
-    return Response(code, orjson.dumps({**await refusal(answer), "code": code}))
+    return Response(code, orjson.dumps({**await error_as_status(answer), "code": code}))
 
 
-async def relay(client: Tunnel, agent: Connection) -> None:
+async def relay_streams(client: Tunnel, agent: ClientConnection) -> None:
     """Copy bytes between the client's and the agent's connection until either side closes."""
 
-    async def upwards() -> None:
+    async def copy_to_agent() -> None:
         with suppress(OSError):
             while data := await client.read():
                 agent.writer.write(data)
@@ -296,7 +321,7 @@ async def relay(client: Tunnel, agent: Connection) -> None:
         agent.writer.close()  # the agent's side then ends, and with it the other direction
 
     async with asyncio.TaskGroup() as tasks:
-        up = tasks.create_task(upwards())
+        up = tasks.create_task(copy_to_agent())
         with suppress(OSError):
             while data := await agent.reader.read(_CHUNK):
                 await client.write(data)

@@ -23,8 +23,8 @@ from wsproto.frame_protocol import CloseReason
 from wherry.api.errors import InternalError
 from wherry.apiserver.tunnel.pod import V5
 from wherry.http import spdy, websocket
-from wherry.http.client import Connection
-from wherry.http.message import Query, Request, Tunnel
+from wherry.http.client import ClientConnection
+from wherry.http.message import QueryParameters, Request, Tunnel
 
 SPDY_HEADERS: Final = (
     ("Connection", "Upgrade"),
@@ -44,15 +44,15 @@ _UNREAD_INPUT: Final = InternalError(
 )
 
 
-class Translator:
+class WebSocketSpdyTranslator:
     """One `exec` or `attach` between a client's WebSocket and an agent's SPDY connection.
 
     Raises:
         BadRequestError: the request's handshake is invalid.
     """
 
-    def __init__(self, request: Request, query: Query) -> None:
-        self._head = websocket.accept(request, V5)
+    def __init__(self, request: Request, query: QueryParameters) -> None:
+        self._head = websocket.handshake_response(request, V5)
         tty = query.flag("tty")
         wanted = {
             _ERROR: True,
@@ -70,27 +70,29 @@ class Translator:
         )  # the node drops data for a stream that it has not accepted
         self._pings = 0
 
-    async def run(self, client: Tunnel, agent: Connection) -> None:
+    async def run(self, client: Tunnel, agent: ClientConnection) -> None:
         """Translate until the command has ended, or the client has gone."""
         for channel, stream in self._streams.items():
-            agent.writer.write(self._codec.open(stream, {"streamtype": _NAMES[channel]}).encode())
+            agent.writer.write(
+                self._codec.open_stream_frame(stream, {"streamtype": _NAMES[channel]}).encode()
+            )
         await client.write(self._head)
         # Clients take an empty message on the first output channel as the start.
-        await self._send(client, BytesMessage(bytes([min(self._outputs().values())])))
+        await self._send(client, BytesMessage(bytes([min(self._output_channels().values())])))
         async with asyncio.TaskGroup() as tasks:
             both = (
-                tasks.create_task(self._to_client(client, agent)),
-                tasks.create_task(self._to_node(client, agent)),
+                tasks.create_task(self._forward_to_client(client, agent)),
+                tasks.create_task(self._forward_to_node(client, agent)),
             )
             await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
             for task in both:
                 task.cancel()
 
-    def _outputs(self) -> dict[int, int]:
+    def _output_channels(self) -> dict[int, int]:
         """Return the channel of each stream that the node writes to."""
         return {s: c for c, s in self._streams.items() if c in (_STDOUT, _STDERR, _ERROR)}
 
-    async def _to_client(self, client: Tunnel, agent: Connection) -> None:
+    async def _forward_to_client(self, client: Tunnel, agent: ClientConnection) -> None:
         with suppress(ConnectionError):
             # client-go would take a missing Status for a success.
             status = await self._copy_output(client, agent) or orjson.dumps(_BROKE_OFF.to_status())
@@ -101,9 +103,9 @@ class Translator:
             # Closing with unread input would reset the connection, and lose the last output.
             await asyncio.sleep(_GOODBYE_S)
 
-    async def _copy_output(self, client: Tunnel, agent: Connection) -> bytes:
+    async def _copy_output(self, client: Tunnel, agent: ClientConnection) -> bytes:
         """Send the client all output; return the command's Status, b"" if none came."""
-        outputs, unaccepted, status = self._outputs(), set(self._streams.values()), b""
+        outputs, unaccepted, status = self._output_channels(), set(self._streams.values()), b""
         while outputs and (data := await _read(agent)) != b"":
             if data is None:
                 is_stuck = agent.writer.transport.get_write_buffer_size() > 0
@@ -111,7 +113,7 @@ class Translator:
                     return orjson.dumps(_UNREAD_INPUT.to_status())
                 await self._keep_alive(client, agent)
                 continue
-            for frame in self._codec.frames(data):
+            for frame in self._codec.parse_frames(data):
                 channel = outputs.get(frame.word)
                 if frame.word == spdy.SYN_REPLY:
                     unaccepted.discard(frame.stream)
@@ -125,7 +127,7 @@ class Translator:
                 self._accepted.set()
         return status
 
-    async def _to_node(self, client: Tunnel, agent: Connection) -> None:
+    async def _forward_to_node(self, client: Tunnel, agent: ClientConnection) -> None:
         await self._accepted.wait()
         begun = b""  # of a message that comes in pieces: its channel
         with suppress(ConnectionError):
@@ -141,10 +143,10 @@ class Translator:
                     elif isinstance(event, Message):
                         sent = event.data.encode() if isinstance(event.data, str) else event.data
                         piece = begun + sent
-                        await _write(agent, self._translate(piece))
+                        await _write(agent, self._to_spdy_frame(piece))
                         begun = b"" if event.message_finished else piece[:1]
 
-    def _translate(self, piece: bytes) -> spdy.Frame | None:
+    def _to_spdy_frame(self, piece: bytes) -> spdy.Frame | None:
         """Return the frame for a channel's number and data; None if the node has no use for them."""
         if len(piece) < 2:
             return None
@@ -154,7 +156,7 @@ class Translator:
             return spdy.Frame(self._streams[piece[0]], piece[1:])
         return None
 
-    async def _keep_alive(self, client: Tunnel, agent: Connection) -> None:
+    async def _keep_alive(self, client: Tunnel, agent: ClientConnection) -> None:
         """Show both sides that a silent command's connection is in use.
 
         containerd ends one that is idle for four hours. It is pinged only while it is silent: a
@@ -170,7 +172,7 @@ class Translator:
             await client.write(self._socket.send(event))
 
 
-async def _read(agent: Connection) -> bytes | None:
+async def _read(agent: ClientConnection) -> bytes | None:
     """Return the node's next bytes; b"" at the connection's end, None after `_SILENT_S`."""
     silence = asyncio.timeout(_SILENT_S)
     try:
@@ -180,7 +182,7 @@ async def _read(agent: Connection) -> bytes | None:
         return None if silence.expired() else b""
 
 
-async def _write(agent: Connection, frame: spdy.Frame | None) -> None:
+async def _write(agent: ClientConnection, frame: spdy.Frame | None) -> None:
     """Send a frame to the node; after the command's end, input is dropped."""
     if frame is not None and not agent.writer.is_closing():
         with suppress(OSError):

@@ -18,12 +18,19 @@ from msgspec.structs import replace
 from wherry.api import Object, kinds
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import Kind
-from wherry.apiserver.access.gate import Gate, authorize
+from wherry.apiserver.access.gate import AuthGate, require_authorized
 from wherry.apiserver.tunnel.agent import AgentAddress, Dialer
-from wherry.apiserver.tunnel.agent import request as ask_agent
+from wherry.apiserver.tunnel.agent import request_agent as ask_agent
 from wherry.apiserver.tunnel.pod import StreamNode, decode_node
 from wherry.apiserver.tunnel.usage_objects import node_metrics, pod_metrics
-from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User, Verbs, not_allowed
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    ListOptions,
+    ListPage,
+    User,
+    Verbs,
+    method_not_allowed_error,
+)
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import GROUP, NODE_METRICS, POD_METRICS
 
@@ -34,7 +41,7 @@ _MAX_BYTES = 16 << 20
 
 
 @dataclass(slots=True)
-class _Kept:
+class _CachedSummary:
     """A node's cached `/stats/summary`; concurrent requests share one call to the agent."""
 
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -42,7 +49,7 @@ class _Kept:
     summary: Object | None = None
 
 
-class NodeUsage:
+class ResourceMetricsApi:
     """Serves NodeMetrics and PodMetrics from the agents; selectors apply to the nodes and pods.
 
     Args:
@@ -57,7 +64,7 @@ class NodeUsage:
     def __init__(
         self,
         verbs: Verbs,
-        gate: Gate,
+        gate: AuthGate,
         dialer: Dialer,
         *,
         answer_s: float = 10.0,
@@ -68,9 +75,9 @@ class NodeUsage:
         self._dialer = dialer
         self._answer_s = answer_s
         self._keep_s = keep_s
-        self._kept: dict[str, _Kept] = {}
+        self._kept: dict[str, _CachedSummary] = {}
 
-    async def answer(
+    async def handle_request(
         self, parts: Sequence[str], method: str, options: Callable[[], ListOptions], user: User
     ) -> bytes:
         """Answer a request below `/apis/metrics.k8s.io/v1beta1`: a list, or one object.
@@ -85,10 +92,10 @@ class NodeUsage:
             NotFoundError: the path or object does not exist, or has no metrics yet.
         """
         if method not in ("GET", "HEAD"):
-            raise not_allowed()
-        kind, namespace, name = _address(parts)
+            raise method_not_allowed_error()
+        kind, namespace, name = _parse_metrics_path(parts)
         request = ApiRequest("get" if name else "list", BUILT_IN[kind], namespace, name, user=user)
-        authorize(self._gate, user, request.attributes)
+        require_authorized(self._gate, user, request.attributes)
         if name:
             return await self.get(request)
         page = await self.list(request, options())
@@ -101,7 +108,7 @@ class NodeUsage:
     async def get(self, request: ApiRequest) -> bytes:
         """Return the NodeMetrics or PodMetrics of one node or pod, as JSON."""
         read = replace(request, resource=_MEASURED[request.resource.kind])
-        found = await self._usage(read, [await self._verbs.get(read)])
+        found = await self._collect_metrics(read, [await self._verbs.get(read)])
         if found:
             return found[0]
         kind = request.resource.kind
@@ -109,26 +116,28 @@ class NodeUsage:
         message = f'{what}.{GROUP} "{key}" not found'
         raise NotFoundError(message, name=key, kind=what, group=GROUP)
 
-    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
         """Return a page of NodeMetrics or PodMetrics, for the nodes or pods `options` selects."""
         read = replace(request, resource=_MEASURED[request.resource.kind])
         page = await self._verbs.list(read, options)
-        return dataclasses.replace(page, items=await self._usage(read, page.items))
+        return dataclasses.replace(page, items=await self._collect_metrics(read, page.items))
 
-    async def _usage(self, read: ApiRequest, objects: Sequence[bytes]) -> Sequence[bytes]:
-        found = await (self._of_nodes if read.resource is _NODE else self._of_pods)(objects)
+    async def _collect_metrics(self, read: ApiRequest, objects: Sequence[bytes]) -> Sequence[bytes]:
+        found = await (
+            self._metrics_for_nodes if read.resource is _NODE else self._metrics_for_pods
+        )(objects)
         return [orjson.dumps(each) for each in found]
 
-    async def _of_nodes(self, objects: Sequence[bytes]) -> Sequence[Object]:
+    async def _metrics_for_nodes(self, objects: Sequence[bytes]) -> Sequence[Object]:
         nodes = [decode_node(raw) for raw in objects]
-        summaries = await self._ask(nodes)
+        summaries = await self._fetch_summaries(nodes)
         return [
             node_metrics(node.metadata, summaries[node.metadata.name])
             for node in nodes
             if node.metadata.name in summaries
         ]
 
-    async def _of_pods(self, objects: Sequence[bytes]) -> Sequence[Object]:
+    async def _metrics_for_pods(self, objects: Sequence[bytes]) -> Sequence[Object]:
         pods = [orjson.loads(raw) for raw in objects]
         names = {pod.get("spec", {}).get("nodeName", "") for pod in pods} - {""}
         nodes = []
@@ -141,40 +150,40 @@ class NodeUsage:
                 )
             except NotFoundError:
                 continue  # its pods are about to go
-        return pod_metrics(pods, (await self._ask(nodes)).values())
+        return pod_metrics(pods, (await self._fetch_summaries(nodes)).values())
 
-    async def _ask(self, nodes: Sequence[StreamNode]) -> dict[str, Object]:
+    async def _fetch_summaries(self, nodes: Sequence[StreamNode]) -> dict[str, Object]:
         """Fetch `/stats/summary` from the nodes; return the summaries that arrive, by node name."""
         now = asyncio.get_running_loop().time()
         self._kept = {n: k for n, k in self._kept.items() if k.until > now or k.asking.locked()}
         found: dict[str, Object] = {}
         todo = iter(nodes)
 
-        async def work() -> None:
+        async def fetch_worker() -> None:
             for node in todo:
-                summary = await self._summary(node)
+                summary = await self._cached_summary(node)
                 if summary is not None:
                     found[node.metadata.name] = summary
 
         async with asyncio.TaskGroup() as tasks:
             for _ in range(min(_AT_ONCE, len(nodes))):
-                tasks.create_task(work())
+                tasks.create_task(fetch_worker())
         return found
 
-    async def _summary(self, node: StreamNode) -> Object | None:
+    async def _cached_summary(self, node: StreamNode) -> Object | None:
         """Return a node's `/stats/summary`, cached for `keep_s`; None if it does not answer."""
         if not self._keep_s:
-            return await self._request(node)
+            return await self._request_summary(node)
         now = asyncio.get_running_loop().time
-        kept = self._kept.setdefault(node.metadata.name, _Kept())
+        kept = self._kept.setdefault(node.metadata.name, _CachedSummary())
         async with kept.asking:
             if kept.until <= now():
-                kept.summary = await self._request(node)
+                kept.summary = await self._request_summary(node)
                 kept.until = now() + self._keep_s
             return kept.summary
 
-    async def _request(self, node: StreamNode) -> Object | None:
-        host, port = node.address
+    async def _request_summary(self, node: StreamNode) -> Object | None:
+        host, port = node.agent_address
         if not host:
             return None
         name = node.metadata.name
@@ -201,7 +210,7 @@ class NodeUsage:
 _SELF = User("system:apiserver", ("system:masters",))
 
 
-def _address(parts: Sequence[str]) -> tuple[Kind, str, str]:
+def _parse_metrics_path(parts: Sequence[str]) -> tuple[Kind, str, str]:
     """Parse the path below metrics.k8s.io/v1beta1 into (kind, namespace, name), or raise 404."""
     match list(parts):
         case ["nodes", *name] if len(name) < 2:

@@ -15,10 +15,10 @@ def node_metrics(meta: ObjectMeta, summary: Object) -> Object:
     return {
         "kind": "NodeMetrics",
         "apiVersion": f"{GROUP}/{VERSION}",
-        "metadata": _metadata(meta.name, "", meta.labels, used["cpu"]["time"]),
-        "timestamp": _seconds(used["cpu"]["time"]),
-        "window": _window(summary),
-        "usage": _usage(used),
+        "metadata": _build_metadata(meta.name, "", meta.labels, used["cpu"]["time"]),
+        "timestamp": _truncate_to_seconds(used["cpu"]["time"]),
+        "window": _format_window(summary),
+        "usage": _cpu_and_memory_usage(used),
     }
 
 
@@ -40,17 +40,19 @@ def pod_metrics(pods: Iterable[Object], summaries: Iterable[Object]) -> list[Obj
             {
                 "kind": "PodMetrics",
                 "apiVersion": f"{GROUP}/{VERSION}",
-                "metadata": _metadata(meta["name"], meta["namespace"], labels, time),
-                "timestamp": _seconds(time),
-                "window": _window(summary),
-                "containers": [{"name": c["name"], "usage": _usage(c)} for c in containers],
+                "metadata": _build_metadata(meta["name"], meta["namespace"], labels, time),
+                "timestamp": _truncate_to_seconds(time),
+                "window": _format_window(summary),
+                "containers": [
+                    {"name": c["name"], "usage": _cpu_and_memory_usage(c)} for c in containers
+                ],
             }
         )
     return found
 
 
-def _metadata(name: str, namespace: str, labels: Mapping[str, str], time: str) -> Object:
-    meta: Object = {"name": name, "creationTimestamp": _seconds(time)}
+def _build_metadata(name: str, namespace: str, labels: Mapping[str, str], time: str) -> Object:
+    meta: Object = {"name": name, "creationTimestamp": _truncate_to_seconds(time)}
     if namespace:
         meta["namespace"] = namespace
     if labels:
@@ -58,16 +60,16 @@ def _metadata(name: str, namespace: str, labels: Mapping[str, str], time: str) -
     return meta
 
 
-def _seconds(time: str) -> str:
+def _truncate_to_seconds(time: str) -> str:
     return format_time(math.floor(parse_time(time)))
 
 
-def _window(summary: Object) -> str:
+def _format_window(summary: Object) -> str:
     """Return a summary's measuring window as a Go duration, like metrics-server: `1.002s`."""
     return f"{summary['node'].get('windowSeconds', 0):g}s"
 
 
-def _usage(stats: Object) -> Object:
+def _cpu_and_memory_usage(stats: Object) -> Object:
     return {
         "cpu": f"{stats['cpu'].get('usageNanoCores', 0)}n",
         "memory": f"{stats['memory'].get('workingSetBytes', 0) // 1024}Ki",

@@ -14,7 +14,7 @@ import msgspec
 
 from wherry.api import yaml_text
 from wherry.api.errors import BadGatewayError, UnavailableError, UnreadableError
-from wherry.apiserver.bodies.unicode import repaired_json
+from wherry.apiserver.bodies.unicode import repair_json_unicode
 
 _MAX_YAML_BYTES: Final = 3 << 20
 """As for a request's body: YAML is slow to parse."""
@@ -48,7 +48,7 @@ def to_json(body: bytes) -> bytes:
         UnavailableError: the body is too long for YAML.
     """
     if body.lstrip().startswith(b"{"):
-        return repaired_json(body)
+        return repair_json_unicode(body)
     if len(body) > _MAX_YAML_BYTES:
         raise UnavailableError(f"the answer is not JSON, and longer than {_MAX_YAML_BYTES} bytes")
     try:

@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 
-class Entry(NamedTuple):
+class SubcommandEntry(NamedTuple):
     """A `wherry` subcommand: the module that defines `command`, and its line in `wherry --help`."""
 
     module: str
@@ -12,76 +12,120 @@ class Entry(NamedTuple):
 
 HEADINGS: Final = {
     "Start a cluster": {
-        "up": Entry("wherry.cli.up", "Run and supervise all processes of this machine."),
-        "install": Entry("wherry.cli.install", "Install or upgrade Wherry here, as a service."),
-        "local": Entry("wherry.cli.local", "Run clusters in containers of Docker or Podman."),
-        "join": Entry("wherry.cli.join", "Make this machine a node or master of a cluster."),
-        "token": Entry("wherry.cli.token_command", "Make tokens for 'wherry join'."),
-        "init": Entry("wherry.cli.init", "Make a cluster's CA, certificates and kubeconfig."),
-        "kubeconfig": Entry(
+        "up": SubcommandEntry("wherry.cli.up", "Run and supervise all processes of this machine."),
+        "install": SubcommandEntry(
+            "wherry.cli.install", "Install or upgrade Wherry here, as a service."
+        ),
+        "local": SubcommandEntry(
+            "wherry.cli.local", "Run clusters in containers of Docker or Podman."
+        ),
+        "join": SubcommandEntry(
+            "wherry.cli.join", "Make this machine a node or master of a cluster."
+        ),
+        "token": SubcommandEntry("wherry.cli.token_command", "Make tokens for 'wherry join'."),
+        "init": SubcommandEntry(
+            "wherry.cli.init", "Make a cluster's CA, certificates and kubeconfig."
+        ),
+        "kubeconfig": SubcommandEntry(
             "wherry.cli.kubeconfig_command", "Add a cluster to kubectl's kubeconfig."
         ),
     },
     "Look at it": {
-        "why": Entry("wherry.cli.why", "Explain an object's state, and suggest a fix."),
-        "dashboard": Entry("wherry.cli.dashboard", "Show the cluster in a browser, also its past."),
-        "history": Entry("wherry.cli.history", "Show who changed an object, when, and what."),
-        "logs": Entry("wherry.cli.logs", "Search the logs of many pods, also deleted ones."),
-        "status": Entry("wherry.cli.status", "Show what runs here, what is wrong, and the fix."),
+        "why": SubcommandEntry("wherry.cli.why", "Explain an object's state, and suggest a fix."),
+        "dashboard": SubcommandEntry(
+            "wherry.cli.dashboard", "Show the cluster in a browser, also its past."
+        ),
+        "history": SubcommandEntry(
+            "wherry.cli.history", "Show who changed an object, when, and what."
+        ),
+        "logs": SubcommandEntry(
+            "wherry.cli.logs", "Search the logs of many pods, also deleted ones."
+        ),
+        "status": SubcommandEntry(
+            "wherry.cli.status", "Show what runs here, what is wrong, and the fix."
+        ),
     },
     "Deploy": {
-        "stack": Entry("wherry.cli.stack", "Run Compose files."),
-        "image": Entry("wherry.cli.image", "Load images onto nodes without a registry."),
-        "volume": Entry("wherry.cli.volume.command", "Copy, move, back up and restore PVCs."),
-        "cluster": Entry("wherry.cli.cluster", "Link clusters, to share exported Services."),
+        "stack": SubcommandEntry("wherry.cli.stack", "Run Compose files."),
+        "image": SubcommandEntry("wherry.cli.image", "Load images onto nodes without a registry."),
+        "volume": SubcommandEntry(
+            "wherry.cli.volume.command", "Copy, move, back up and restore PVCs."
+        ),
+        "cluster": SubcommandEntry(
+            "wherry.cli.cluster", "Link clusters, to share exported Services."
+        ),
     },
     "Test operators": {
-        "test": Entry("wherry.testing.command.test", "Run any program with a new cluster."),
-        "sweep": Entry("wherry.testing.command.sweep", "Run a test with a fault at each write."),
-        "envtest": Entry(
+        "test": SubcommandEntry(
+            "wherry.testing.command.test", "Run any program with a new cluster."
+        ),
+        "sweep": SubcommandEntry(
+            "wherry.testing.command.sweep", "Run a test with a fault at each write."
+        ),
+        "envtest": SubcommandEntry(
             "wherry.testing.command.envtest", "Stand in for etcd and kube-apiserver in Go tests."
         ),
     },
     "Maintain": {
-        "undo": Entry(
+        "undo": SubcommandEntry(
             "wherry.cli.maintain.undo", "Restore what was deleted or changed by mistake."
         ),
-        "backup": Entry(
+        "backup": SubcommandEntry(
             "wherry.cli.backup", "Save the store and all keys of a master to one file."
         ),
-        "restore": Entry("wherry.cli.restore", "Make this machine a master again, from a backup."),
-        "recovery": Entry(
+        "restore": SubcommandEntry(
+            "wherry.cli.restore", "Make this machine a master again, from a backup."
+        ),
+        "recovery": SubcommandEntry(
             "wherry.cli.recovery", "Set the backup location; write the recovery file."
         ),
-        "user": Entry("wherry.cli.user", "Add users, each with a kubeconfig; remove them."),
-        "alerts": Entry("wherry.cli.alerts", "Send a test message to the destinations of alerts."),
-        "rotate": Entry(
+        "user": SubcommandEntry(
+            "wherry.cli.user", "Add users, each with a kubeconfig; remove them."
+        ),
+        "alerts": SubcommandEntry(
+            "wherry.cli.alerts", "Send a test message to the destinations of alerts."
+        ),
+        "rotate": SubcommandEntry(
             "wherry.cli.maintain.rotate", "Replace the join token, ServiceAccount key or CA."
         ),
-        "secrets-encrypt": Entry("wherry.cli.maintain.secrets_encrypt", "Encrypt stored Secrets."),
-        "datastore": Entry("wherry.cli.maintain.datastore", "Move the cluster to an etcd."),
-        "uninstall": Entry(
+        "secrets-encrypt": SubcommandEntry(
+            "wherry.cli.maintain.secrets_encrypt", "Encrypt stored Secrets."
+        ),
+        "datastore": SubcommandEntry(
+            "wherry.cli.maintain.datastore", "Move the cluster to an etcd."
+        ),
+        "uninstall": SubcommandEntry(
             "wherry.cli.uninstall", "Stop this machine's pods; remove the installation."
         ),
     },
     "Processes, which 'wherry up' starts": {
-        "store": Entry(
+        "store": SubcommandEntry(
             "wherry.cli.maintain.store", "Replicated key-value store (as etcd), and its tools."
         ),
-        "apiserver": Entry("wherry.apiserver.command", "Kubernetes API server, REST and gRPC."),
-        "scheduler": Entry("wherry.scheduler.command", "Binds pods to nodes."),
-        "controller-manager": Entry("wherry.controllers.command", "Runs the controllers."),
-        "agent": Entry("wherry.agent.command", "Node agent (as the kubelet)."),
-        "overlay": Entry("wherry.overlay.command", "Pod network between nodes (as flannel)."),
-        "proxy": Entry("wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."),
-        "dns": Entry("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
-        "ingress": Entry(
+        "apiserver": SubcommandEntry(
+            "wherry.apiserver.command", "Kubernetes API server, REST and gRPC."
+        ),
+        "scheduler": SubcommandEntry("wherry.scheduler.command", "Binds pods to nodes."),
+        "controller-manager": SubcommandEntry(
+            "wherry.controllers.command", "Runs the controllers."
+        ),
+        "agent": SubcommandEntry("wherry.agent.command", "Node agent (as the kubelet)."),
+        "overlay": SubcommandEntry(
+            "wherry.overlay.command", "Pod network between nodes (as flannel)."
+        ),
+        "proxy": SubcommandEntry(
+            "wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."
+        ),
+        "dns": SubcommandEntry("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
+        "ingress": SubcommandEntry(
             "wherry.addons.ingress.command", "Ingress controller, for a pod of your own."
         ),
     },
     "About Wherry": {
-        "docs": Entry("wherry.cli.about.docs", "Print a page of the manual."),
-        "version": Entry("wherry.cli.about.version", "Print Wherry's version and git revision."),
+        "docs": SubcommandEntry("wherry.cli.about.docs", "Print a page of the manual."),
+        "version": SubcommandEntry(
+            "wherry.cli.about.version", "Print Wherry's version and git revision."
+        ),
     },
 }
 SUBCOMMANDS: Final = {name: entry for group in HEADINGS.values() for name, entry in group.items()}

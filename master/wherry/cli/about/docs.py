@@ -17,17 +17,19 @@ _ALIASES = {"recovery": "backup", "volume-backups": "backup", "../CHANGELOG": "c
 """The pages of earlier releases that are now part of another, and the links to the changelog."""
 
 
-def _pages() -> list[str]:
+def _manual_page_names() -> list[str]:
     return sorted(release.manual_pages().keys() - {_INDEX})
 
 
-def _complete(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
-    return [page for page in _pages() if page.startswith(begun)]
+def _complete_page_name(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+    return [page for page in _manual_page_names() if page.startswith(begun)]
 
 
 @click.command("docs", cls=Command)
 def command(
-    page: Annotated[str, Argument(metavar="[PAGE[#SECTION]]", shell_complete=_complete)] = "",
+    page: Annotated[
+        str, Argument(metavar="[PAGE[#SECTION]]", shell_complete=_complete_page_name)
+    ] = "",
 ) -> None:
     """Print a page of the manual, or one section of it. Without PAGE, print the index.
 
@@ -36,13 +38,15 @@ def command(
     """
     name, _, anchor = page.removeprefix("docs/").partition("#")
     name = _ALIASES.get(name.removesuffix(".md"), name.removesuffix(".md"))
-    if name and name not in _pages():
-        raise ConfigError(f"the manual has no page {name!r}; it has {', '.join(_pages())}")
+    if name and name not in _manual_page_names():
+        raise ConfigError(
+            f"the manual has no page {name!r}; it has {', '.join(_manual_page_names())}"
+        )
     text = release.manual_pages()[name or _INDEX].read_text("utf-8")
-    click.echo_via_pager((section(text, anchor) if anchor else text).rstrip("\n"))
+    click.echo_via_pager((extract_section(text, anchor) if anchor else text).rstrip("\n"))
 
 
-def section(text: str, anchor: str) -> str:
+def extract_section(text: str, anchor: str) -> str:
     """Return the section of Markdown `text` with the GitHub-style `anchor`, and its subsections.
 
     Raises:

@@ -60,32 +60,32 @@ class HelpContext(click.Context):
         formatter = self.make_formatter()
         self.command.format_usage(self, formatter)
         self.command.format_help_text(self, formatter)
-        if lines := examples(self):
+        if lines := example_lines(self):
             with formatter.section("Examples"):
                 for line in lines:  # not wrapped, so that it can be copied
                     formatter.write(f"  {line}\n")
         if isinstance(self.command, click.Group):
             self.command.format_commands(self, formatter)
-        for heading, rows in _by_heading(self).items():
+        for heading, rows in _flags_by_heading(self).items():
             with formatter.section(heading):
                 formatter.write_dl(rows)
         self.command.format_epilog(self, formatter)
         return formatter.getvalue().rstrip("\n")
 
 
-def use_for(command: click.Command) -> None:
+def install_help_context(command: click.Command) -> None:
     """Make `command` and all its subcommands format their help with `HelpContext`."""
     command.context_class = HelpContext
     if isinstance(command, click.Group):
         for subcommand in command.commands.values():
-            use_for(subcommand)
+            install_help_context(subcommand)
 
 
-def examples(context: click.Context) -> list[str]:
+def example_lines(context: click.Context) -> list[str]:
     """Return the lines of `examples.txt` that run the context's command; [] for a command group."""
     if isinstance(context.command, click.Group):
         return []
-    words = _words(context) or [context.command.name or ""]
+    words = _subcommand_path(context) or [context.command.name or ""]
     lines = [
         line
         for line in EXAMPLES.read_text().splitlines()
@@ -112,8 +112,8 @@ def flag_rows(context: click.Context) -> list[tuple[str, str]]:
     return rows
 
 
-def _by_heading(context: click.Context) -> dict[str, list[tuple[str, str]]]:
-    headings = FLAG_HEADINGS.get(" ".join(_words(context)))
+def _flags_by_heading(context: click.Context) -> dict[str, list[tuple[str, str]]]:
+    headings = FLAG_HEADINGS.get(" ".join(_subcommand_path(context)))
     if headings is None:
         return {"Options": flag_rows(context)}
     found: dict[str, list[tuple[str, str]]] = {heading: [] for heading in (*headings, _OTHER)}
@@ -128,8 +128,8 @@ def _by_heading(context: click.Context) -> dict[str, list[tuple[str, str]]]:
     return found
 
 
-def _words(context: click.Context) -> list[str]:
+def _subcommand_path(context: click.Context) -> list[str]:
     """Return the subcommand names that follow `wherry`, such as ["store", "member", "add"]."""
     if context.parent is None:
         return []
-    return [*_words(context.parent), context.info_name or ""]
+    return [*_subcommand_path(context.parent), context.info_name or ""]

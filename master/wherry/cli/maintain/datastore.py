@@ -11,12 +11,12 @@ from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.move import move
+from wherry.machine.datastore.move import move_to_etcd
 from wherry.machine.datastore.start import cluster_id
 from wherry.machine.directory import default_directory
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import at
-from wherry.machine.status.ask import ask_readiness
+from wherry.machine.plan import join_host_port
+from wherry.machine.status.ask import probe_readiness
 from wherry.process.flags import Group, Word
 
 
@@ -41,7 +41,7 @@ def move_command(
     """
     directory = (data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart
-    asyncio.run(move(directory, datastore, click.echo, SystemClock(), timeout))
+    asyncio.run(move_to_etcd(directory, datastore, click.echo, SystemClock(), timeout))
     click.echo("the cluster is on etcd; each master keeps its old store in store.before-move-*")
 
 
@@ -53,20 +53,22 @@ def remove_master(*, name: Word, data_dir: DataDir = None) -> None:
     if not (datastore := cluster.datastore):
         raise ConfigError("this is not a master on etcd: see 'wherry docs masters#remove-a-master'")
 
-    async def remove() -> None:
-        async with keys.opened(datastore, cluster_id(directory)) as etcd:
+    async def remove_master() -> None:
+        async with keys.open_etcd(datastore, cluster_id(directory)) as etcd:
             hosts = {host.name: host.address for host in await keys.read_hosts(etcd)}
             if name not in hosts:
                 raise ConfigError(
                     f"there is no master {name}; etcd lists {', '.join(hosts) or 'none'}"
                 )
             if not (
-                await ask_readiness(directory, at(hosts[name], cluster.ports["secure"]))
+                await probe_readiness(
+                    directory, join_host_port(hosts[name], cluster.ports["secure"])
+                )
             ).failure:
                 raise ConfigError(
                     f"{name} is running: stop it first, or run 'wherry uninstall' there"
                 )
             await keys.remove_host(etcd, name)
 
-    asyncio.run(remove())
+    asyncio.run(remove_master())
     click.echo(f"removed {name}; it registers itself again if it starts")

@@ -15,8 +15,8 @@ from wherry.api.errors import ConfigError
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.directory import default_directory
-from wherry.machine.rotation.run import Options, Rotation, opened
-from wherry.machine.rotation.steps import Credential, Step
+from wherry.machine.rotation.run import RotationCoordinator, RotationOptions, open_rotation
+from wherry.machine.rotation.steps import RotatedCredential, RotationStep
 from wherry.process.flags import Flag, Group
 
 _Timeout = Annotated[
@@ -30,7 +30,7 @@ _Force = Annotated[
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyFlags:
+class KeyRotationFlags:
     """The flags of `wherry rotate service-account` and `ca`, which wait for nodes and pods."""
 
     data_dir: DataDir = None
@@ -48,13 +48,13 @@ class KeyFlags:
         "Stop after this step, while the old and the new credential both work.",
     ] = None
 
-    def options(self) -> Options:
-        """Convert the flags to the `Options` of a rotation, with durations in seconds."""
-        return Options(
+    def to_rotation_options(self) -> RotationOptions:
+        """Convert the flags to the `RotationOptions` of a rotation, with durations in seconds."""
+        return RotationOptions(
             skipped=self.skip_node,
-            grace_s=_seconds("--grace", self.grace),
-            until=Step(self.until) if self.until else None,
-            timeout_s=_seconds("--timeout", self.timeout),
+            grace_s=_parse_duration_flag("--grace", self.grace),
+            until=RotationStep(self.until) if self.until else None,
+            timeout_s=_parse_duration_flag("--timeout", self.timeout),
         )
 
 
@@ -69,31 +69,33 @@ def command() -> None:
 @command.command("token")
 def token(data_dir: DataDir = None, timeout: _Timeout = "0s") -> None:
     """Replace the join token, and revoke the tokens made by 'wherry token create'."""
-    options = Options(timeout_s=_seconds("--timeout", timeout))
-    _run(data_dir, lambda rotation: rotation.run(Credential.TOKEN, options))
+    options = RotationOptions(timeout_s=_parse_duration_flag("--timeout", timeout))
+    _run_rotation(data_dir, lambda rotation: rotation.run(RotatedCredential.TOKEN, options))
 
 
 @command.command("service-account")
-def service_account(flags: KeyFlags) -> None:
+def service_account(flags: KeyRotationFlags) -> None:
     """Replace the key that signs ServiceAccount tokens."""
-    options = flags.options()
-    _run(flags.data_dir, lambda rotation: rotation.run(Credential.SERVICE_ACCOUNT, options))
+    options = flags.to_rotation_options()
+    _run_rotation(
+        flags.data_dir, lambda rotation: rotation.run(RotatedCredential.SERVICE_ACCOUNT, options)
+    )
 
 
 @command.command("ca")
-def ca(flags: KeyFlags) -> None:
+def ca(flags: KeyRotationFlags) -> None:
     """Replace the certificate authority, and with it admin.kubeconfig."""
-    options = flags.options()
-    _run(flags.data_dir, lambda rotation: rotation.run(Credential.CA, options))
+    options = flags.to_rotation_options()
+    _run_rotation(flags.data_dir, lambda rotation: rotation.run(RotatedCredential.CA, options))
 
 
 @command.command("abort")
 def abort(*, data_dir: DataDir = None, force: _Force = False) -> None:
     """Abort a rotation that is still in its first step; a later step needs --force."""
-    _run(data_dir, lambda rotation: rotation.abort(force=force))
+    _run_rotation(data_dir, lambda rotation: rotation.abort(force=force))
 
 
-def _seconds(flag: str, text: str) -> float:
+def _parse_duration_flag(flag: str, text: str) -> float:
     try:
         seconds = parse_duration(text)
     except ValueError as error:
@@ -103,12 +105,14 @@ def _seconds(flag: str, text: str) -> float:
     return seconds
 
 
-def _run(data_dir: Path | None, work: Callable[[Rotation], Awaitable[None]]) -> None:
+def _run_rotation(
+    data_dir: Path | None, work: Callable[[RotationCoordinator], Awaitable[None]]
+) -> None:
     directory = (data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart that the rotation makes
 
     async def main() -> None:
-        async with opened(
+        async with open_rotation(
             directory, click.echo, clock=SystemClock(), rng=SystemRandom()
         ) as rotation:
             await work(rotation)

@@ -6,27 +6,27 @@ from typing import TYPE_CHECKING, Annotated
 
 import click
 
-from wherry.cli.consent import NOTHING_CHANGED, Consent
+from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags
 from wherry.process.flags import DIRECTORY, File, Flag
 from wherry.store.command import command
 from wherry.store.members.membership import cluster_id, decode
 from wherry.store.raft import snapshot
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import old_cluster
-from wherry.store.tools.archive import locate
+from wherry.store.tools.archive import open_parent_directory
 from wherry.store.tools.command import snapshot as snapshot_commands
 from wherry.store.tools.rebuild import (
     DEFAULT_BUMP,
-    Origin,
-    origin_of,
+    SourceState,
+    load_source_state,
     require_empty,
     require_member,
     restore,
 )
-from wherry.store.tools.recover_command import Bump, random_id
+from wherry.store.tools.recover_command import Bump, random_cluster_id
 
 if TYPE_CHECKING:
-    from wherry.machine.step_back.plan import Plan
+    from wherry.machine.step_back.plan import StepBackPlan
 
 __all__ = ["command"]
 
@@ -47,7 +47,7 @@ def restore_command(
     ],
     force: Annotated[bool, old_cluster.FORCE_HELP] = False,
     bump_revision: Bump = DEFAULT_BUMP,
-    consent: Consent,
+    consent: ConsentFlags,
 ) -> None:
     """Create the data directory of a member of a new cluster from the snapshot FILE.
 
@@ -62,45 +62,47 @@ def restore_command(
     require_member(name, peers)
     if not consent.dry_run:
         require_empty(data_dir)
-    snapshot.verify(*locate(file))
-    saved = snapshot.header(*locate(file))
-    cluster = _restored_id(peers, initial_cluster_token, saved.cluster)
+    snapshot.verify_snapshot(*open_parent_directory(file))
+    saved = snapshot.read_header(*open_parent_directory(file))
+    cluster = _restored_cluster_id(peers, initial_cluster_token, saved.cluster)
 
-    def make_plan() -> tuple["Plan", Origin]:
-        majority = "" if force else _find_majority(data_dir, saved, peers, cluster)
-        return prepare_snapshot(origin_of(file), saved.cluster, data_dir.absolute(), majority)
+    def make_plan() -> tuple["StepBackPlan", SourceState]:
+        majority = "" if force else _old_quorum_refusal(data_dir, saved, peers, cluster)
+        return prepare_snapshot(
+            load_source_state(file), saved.cluster, data_dir.absolute(), majority
+        )
 
-    origin = consent.review(make_plan, force=force)
+    origin = consent.confirm_plan(make_plan, force=force)
     if consent.dry_run:
         click.echo(NOTHING_CHANGED)
         return
     restore(origin, data_dir, name, peers, cluster, bump=bump_revision)
     old_cluster.renew_pin(data_dir, cluster)
     click.echo(
-        f"restored {origin.state.live_count} keys to {data_dir}: member {name} of cluster "
+        f"restored {origin.state.live_key_count} keys to {data_dir}: member {name} of cluster "
         f"{cluster}, revision {origin.state.revision + bump_revision}"
     )
 
 
-def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
+def _restored_cluster_id(peers: Mapping[str, str], token: str, old: str) -> str:
     """Return the restored cluster's id, which differs from `old`, the snapshot's.
 
     It is random for a single member; otherwise all members derive the same id from names and
     `token`.
     """
     if len(peers) == 1:
-        return random_id()
+        return random_cluster_id()
     cluster = cluster_id(tuple(peers), token)
     return cluster_id(tuple(peers), token + old) if cluster == old else cluster
 
 
-def _find_majority(
-    path: Path, saved: snapshot.Header, peers: Mapping[str, str], cluster: str
+def _old_quorum_refusal(
+    path: Path, saved: snapshot.SnapshotHeader, peers: Mapping[str, str], cluster: str
 ) -> str:
     """Return the refusal while the old cluster has a majority; only warn at other addresses."""
     old = {one.peer for one in decode(saved.members).voters} if saved.members else set()
-    if majority := old_cluster.majority_beside(path, old, cluster):
-        if old_cluster.is_masters(path) or not old.isdisjoint(peers.values()):
-            return str(old_cluster.refusal(majority))
+    if majority := old_cluster.probe_old_quorum(path, old, cluster):
+        if old_cluster.is_in_master_data_dir(path) or not old.isdisjoint(peers.values()):
+            return str(old_cluster.running_quorum_error(majority))
         click.echo(f"warning: {majority}; this is a copy of it at other addresses", err=True)
     return ""

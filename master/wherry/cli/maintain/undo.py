@@ -14,7 +14,7 @@ import click
 from wherry.api import kinds as k
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.history import parse_moment
-from wherry.cli.access import Access, DataDir, Namespace
+from wherry.cli.access import ClusterAccessFlags, DataDir, Namespace
 from wherry.cli.consent import NOTHING_CHANGED
 from wherry.cli.history import find_recorded_kind, print_line
 from wherry.client import history
@@ -26,9 +26,9 @@ from wherry.process.flags import EXISTING_FILE, Argument, Command, Flag
 from wherry.undo import report
 from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan, wanted_secrets
-from wherry.undo.read import read_situation
-from wherry.undo.situation import Plan, Situation, Step
-from wherry.undo.write import Writer
+from wherry.undo.read import read_undo_state
+from wherry.undo.situation import UndoPlan, UndoState, UndoStep
+from wherry.undo.write import PlanWriter
 
 _INCOMPLETE: Final = 3
 """The exit code if something has not come back; 1 and 2 are a declined question and an error."""
@@ -36,7 +36,7 @@ _COLORS: Final = {"    +": "green", "    -": "red", "    @": "cyan"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Flags:
+class _UndoFlags:
     namespace: Namespace = ""
     to: Annotated[
         str,
@@ -64,12 +64,12 @@ class _Flags:
         Flag("--from", metavar="FILE"),
     ] = ()
     data_dir: DataDir = None
-    access: Access
+    access: ClusterAccessFlags
 
 
 @click.command("undo", cls=Command)
 def command(
-    flags: _Flags, words: Annotated[tuple[str, ...], Argument(metavar="TYPE/NAME")]
+    flags: _UndoFlags, words: Annotated[tuple[str, ...], Argument(metavar="TYPE/NAME")]
 ) -> None:
     """Bring back a deleted object, or take back the last change that a user made to it.
 
@@ -84,67 +84,69 @@ def command(
         parse_moment(flags.to or "0", 0.0)
     except ValueError as error:
         raise ConfigError(f"--to: {error}") from error
-    plan = flags.access.run(lambda api: _plan(api, flags, word, name))
+    plan = flags.access.run_with_api(lambda api: _build_undo_plan(api, flags, word, name))
     target, given = plan.situation.target, {Consent(each) for each in flags.allow}
     if flags.output == "yaml":
-        steps, withheld = plan.allowed(given)
+        steps, withheld = plan.filter_by_consents(given)
         text, left = report.format_yaml(steps, target)
         click.echo(text, nl=False)
-        _print(report.format_reasons("Left out:", plan.missing | withheld | left, target), err=True)
+        _print_plan_lines(
+            report.format_reasons("Left out:", plan.missing | withheld | left, target), err=True
+        )
         return
-    _print(report.format_plan(plan))
+    _print_plan_lines(report.format_plan(plan))
     click.echo()
     if flags.dry_run:
         click.echo(NOTHING_CHANGED)
         return
     if plan.steps and not flags.yes:
-        given |= _ask(plan, given)
-    steps, withheld = plan.allowed(given)
-    writer = flags.access.run(lambda api: _perform(api, plan, steps))
+        given |= _prompt_for_consents(plan, given)
+    steps, withheld = plan.filter_by_consents(given)
+    writer = flags.access.run_with_api(lambda api: _execute_plan(api, plan, steps))
     left = plan.missing | withheld | writer.failed
     if writer.done or left:
         click.echo(f"{len(writer.done)} object(s) restored.")
     else:
         click.echo("Nothing to do.")
-    _print(report.format_reasons("Not restored:", left, target))
+    _print_plan_lines(report.format_reasons("Not restored:", left, target))
     if left:
         sys.exit(_INCOMPLETE)
 
 
-def _print(lines: Iterable[str], *, err: bool = False) -> None:
+def _print_plan_lines(lines: Iterable[str], *, err: bool = False) -> None:
     for line in lines:
         print_line(line, err=err, fg=_COLORS.get(line[:5]))
 
 
-def _note(text: str) -> None:
+def _print_note(text: str) -> None:
     print_line(text, err=True)
 
 
-async def _plan(api: RestApi, flags: _Flags, word: str, name: str) -> Plan:
+async def _build_undo_plan(api: RestApi, flags: _UndoFlags, word: str, name: str) -> UndoPlan:
     await history.required_span(api)
     namespace = flags.namespace or api.config.namespace
     kind, is_served = await find_recorded_kind(api, word, namespace)
     if not is_served:
-        definition = report.command_line(Ref(k.CUSTOM_RESOURCE_DEFINITION, kind.qualified))
+        definition = report.undo_command_line(Ref(k.CUSTOM_RESOURCE_DEFINITION, kind.qualified))
         raise ConfigError(
             f"the CRD of {kind.qualified} was deleted. To restore it with all its objects: "
             f"{definition}"
         )
     target = Ref(kind, name, namespace if kind.namespaced else "")
-    situation = await read_situation(api, target, flags.to, _note)
-    await _find_secrets(api, flags, situation)
+    situation = await read_undo_state(api, target, flags.to, _print_note)
+    await _find_secret_values(api, flags, situation)
     plan = make_plan(situation)
-    await Writer(api, plan, _note).check()
+    await PlanWriter(api, plan, _print_note).dry_run_plan()
     return plan
 
 
-async def _find_secrets(api: RestApi, flags: _Flags, situation: Situation) -> None:
+async def _find_secret_values(api: RestApi, flags: _UndoFlags, situation: UndoState) -> None:
     if not (wanted := wanted_secrets(situation)):
         return
-    from wherry.undo.secret_values import Search  # late: it imports the whole store
+    from wherry.undo.secret_values import SecretValueSearch  # late: it imports the whole store
 
     directory = _master_directory(flags.data_dir)
-    search = Search(wanted, lambda text: _note(f"warning: {text}"))
+    search = SecretValueSearch(wanted, lambda text: _print_note(f"warning: {text}"))
     await search.run(api, directory, flags.sources, situation.time)
     situation.secrets = search.found
     if directory:
@@ -165,23 +167,23 @@ def _master_directory(given: Path | None) -> Path | None:
     return None
 
 
-def _ask(plan: Plan, given: set[Consent]) -> set[Consent]:
+def _prompt_for_consents(plan: UndoPlan, given: set[Consent]) -> set[Consent]:
     """Ask for each missing consent, and then for the plan; return the consents."""
     if not (sys.stdin and sys.stdin.isatty()):
         raise ConfigError("nothing was changed, because there is no terminal to ask on: add --yes")
-    missing = (each for each in plan.consents if each not in given)
+    missing = (each for each in plan.required_consents if each not in given)
     agreed = {each for each in missing if click.confirm(f"{report.RISKS[each]}. Allow that?")}
-    if steps := plan.allowed(given | agreed)[0]:
+    if steps := plan.filter_by_consents(given | agreed)[0]:
         click.confirm(f"Restore {len(steps)} object(s)?", abort=True)
     return agreed
 
 
-async def _perform(api: RestApi, plan: Plan, steps: list[Step]) -> Writer:
-    writer, situation = Writer(api, plan, _note), plan.situation
-    again = report.command_line(situation.target, None if situation.cause else situation.time)
+async def _execute_plan(api: RestApi, plan: UndoPlan, steps: list[UndoStep]) -> PlanWriter:
+    writer, situation = PlanWriter(api, plan, _print_note), plan.situation
+    again = report.undo_command_line(situation.target, None if situation.cause else situation.time)
     try:
         await writer.perform(steps)
     except (UnavailableError, asyncio.CancelledError):
-        _note(f"interrupted after {len(writer.done)} object(s). To continue: {again}")
+        _print_note(f"interrupted after {len(writer.done)} object(s). To continue: {again}")
         raise
     return writer

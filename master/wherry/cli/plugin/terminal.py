@@ -32,22 +32,22 @@ _TABLE_TITLE: Final = re.compile(r"[A-Z]+( of \S+)?")
 _MIN_WIDTH: Final = 40
 
 
-def for_terminal(text: str, width: int, *, color: bool) -> str:
+def format_for_terminal(text: str, width: int, *, color: bool) -> str:
     """Wrap the sentences of `text` to `width` columns, and with `color` mark states and labels."""
     lines, in_table = [], False
     for line in text.splitlines():
         in_table = bool(_TABLE_TITLE.fullmatch(line)) or (in_table and line.startswith("  "))
         if _COMMAND.match(line):
-            lines.append(_colored(line, "1") if color else line)
+            lines.append(_colorize(line, "1") if color else line)
         elif in_table or _OUTPUT.match(line):
             lines.append(line)
         else:
-            first, *rest = _wrapped(line, max(width, _MIN_WIDTH))
-            lines += [_with_label(first) if color else first, *rest]
+            first, *rest = _wrap_line(line, max(width, _MIN_WIDTH))
+            lines += [_color_label(first) if color else first, *rest]
     return "".join(f"{line}\n" for line in lines)
 
 
-def _wrapped(line: str, width: int) -> list[str]:
+def _wrap_line(line: str, width: int) -> list[str]:
     column = _STATE.match(line)
     indent = column.end() if column else len(line) - len(line.lstrip()) + 2
     return textwrap.wrap(
@@ -55,11 +55,11 @@ def _wrapped(line: str, width: int) -> list[str]:
     ) or [""]
 
 
-def _with_label(line: str) -> str:
+def _color_label(line: str) -> str:
     if (found := _LABEL.match(line)) is None:
         return line
-    return f"{found[1]}{_colored(found[2], _CODES[found[2]])}{line[found.end() :]}"
+    return f"{found[1]}{_colorize(found[2], _CODES[found[2]])}{line[found.end() :]}"
 
 
-def _colored(text: str, code: str) -> str:
+def _colorize(text: str, code: str) -> str:
     return f"\x1b[{code}m{text}\x1b[0m"

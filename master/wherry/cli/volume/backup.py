@@ -23,11 +23,11 @@ from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, Action, BackupTask, Listed
 from wherry.cli.volume.options import with_cluster
-from wherry.cli.volume.transfer import check_empty, export
+from wherry.cli.volume.transfer import check_empty, export_to_folder
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.framework import controller_reference
-from wherry.explain.answer import plain
+from wherry.explain.answer import printable_line
 from wherry.process.flags import Command, Directory, Flag, Word
 from wherry.process.text_table import format_columns
 
@@ -58,7 +58,7 @@ async def run_task(
         while not task.ended:
             late = clock.monotonic() - begun > _PATIENCE_S
             if (now := task.status.message or (_WAITING if late else "")) != said:
-                click.echo(plain(said := now), err=True)
+                click.echo(printable_line(said := now), err=True)
             await asyncio.sleep(_POLL_S)
             with contextlib.suppress(UnavailableError, ServiceUnavailableError, TimeoutStatusError):
                 task = _decode(await api.get(BACKUP_TASK, name, namespace))
@@ -72,13 +72,13 @@ async def run_task(
             click.echo(f"the task keeps running; to cancel it: {cancel}", err=True)
         raise
     for warning in task.status.warnings:
-        click.echo(f"warning: {plain(warning)}", err=True)
+        click.echo(f"warning: {printable_line(warning)}", err=True)
     if task.status.phase == "Failed":
-        raise ConfigError(plain(task.status.message))
+        raise ConfigError(printable_line(task.status.message))
     return task
 
 
-def newest(found: Sequence[Listed], moment: float, *, dump: bool) -> list[Listed]:
+def newest_run_snapshots(found: Sequence[Listed], moment: float, *, dump: bool) -> list[Listed]:
     """Return the snapshots of the last complete backup run at or before `moment` (Unix time).
 
     With `dump`, consider only snapshots of dumps; otherwise only those of the volume's files.
@@ -88,13 +88,13 @@ def newest(found: Sequence[Listed], moment: float, *, dump: bool) -> list[Listed
     return [each for each in fit if each.time == fit[-1].time]
 
 
-def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
+def _choose_snapshots(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
     namespace, claim = listing.metadata.namespace, listing.spec.claim
     try:
         moment = parse_moment(at, SystemClock().now()) if at else float("inf")
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--at") from error
-    if chosen := newest(listing.status.snapshots, moment, dump=dump):
+    if chosen := newest_run_snapshots(listing.status.snapshots, moment, dump=dump):
         for each in listing.status.snapshots:
             if each.future and each.complete and each.dump == dump and each not in chosen:
                 click.echo(
@@ -104,7 +104,7 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
                 )
         return chosen
     what = "dump" if dump else "backup of its files"
-    if not (dump or at) and newest(listing.status.snapshots, moment, dump=True):
+    if not (dump or at) and newest_run_snapshots(listing.status.snapshots, moment, dump=True):
         raise ConfigError(
             f"PVC {claim} has no complete {what}, only dumps: 'wherry volume dump {claim} -n "
             f"{namespace} FOLDER' fetches one, and --empty gives its pod a new directory"
@@ -128,7 +128,7 @@ async def save(
     if bool(claim) == everything:
         raise click.UsageError("name a PVC, or give --all")
     task = await run_task(api, backup.NAMESPACE if everything else namespace, "Backup", claim)
-    click.echo(plain(task.status.message))
+    click.echo(printable_line(task.status.message))
 
 
 @click.command("backups", cls=Command)
@@ -152,7 +152,15 @@ async def show(api: RestApi, namespace: str, claim: Word = "") -> None:
         size = "-" if each.bytes is None else format_size(each.bytes)
         counts = size, "-" if each.files is None else str(each.files)
         rows.append(
-            (each.id, each.time, plain(each.claim), each.uid[:8], *counts, plain(content), state)
+            (
+                each.id,
+                each.time,
+                printable_line(each.claim),
+                each.uid[:8],
+                *counts,
+                printable_line(content),
+                state,
+            )
         )
     click.echo("\n".join(format_columns(rows, gap=3)))
 
@@ -190,10 +198,12 @@ async def restore(
     if empty and (at or snapshot or whole_set or accept_damage):
         raise click.UsageError("--empty restores no backup, and takes only --node")
     if not (snapshot or empty):
-        snapshot = _choose(await run_task(api, namespace, "List", claim), at, dump=False)[-1].id
+        snapshot = _choose_snapshots(await run_task(api, namespace, "List", claim), at, dump=False)[
+            -1
+        ].id
     flags = {"wholeSet": whole_set, "acceptDamage": accept_damage, "empty": empty}
     task = await run_task(api, namespace, "Restore", claim, snapshot=snapshot, node=node, **flags)
-    click.echo(plain(task.status.message))
+    click.echo(printable_line(task.status.message))
 
 
 @click.command("verify", cls=Command)
@@ -205,7 +215,7 @@ async def verify(api: RestApi, namespace: str, claim: Word) -> None:
     """
     if not claim:
         raise click.UsageError("name a PVC")
-    click.echo(plain((await run_task(api, namespace, "Verify", claim)).status.message))
+    click.echo(printable_line((await run_task(api, namespace, "Verify", claim)).status.message))
 
 
 @click.command("dump", cls=Command)
@@ -216,13 +226,13 @@ async def fetch(
     """Download the last dump saved for CLAIM's pod into FOLDER, which must be missing or empty."""
     check_empty(folder)
     listing = await run_task(api, namespace, "List", claim)
-    dumps = _choose(listing, at, dump=True)
+    dumps = _choose_snapshots(listing, at, dump=True)
     for each in dumps:
         target = folder if len(dumps) == 1 else folder / each.id
         async with _scratch_claim(api, listing.metadata) as scratch:
             await run_task(api, namespace, "Restore", scratch, snapshot=each.id)
-            await export(api, namespace, scratch, target)
-        click.echo(f"fetched the dump of {each.time} as {target / plain(each.content)}")
+            await export_to_folder(api, namespace, scratch, target)
+        click.echo(f"fetched the dump of {each.time} as {target / printable_line(each.content)}")
 
 
 @contextlib.asynccontextmanager

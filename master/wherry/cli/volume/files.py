@@ -13,10 +13,10 @@ import orjson
 from wherry.api.errors import AlreadyExistsError, ConfigError
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
 from wherry.cli.volume import transfer
-from wherry.cli.volume.listing import claim_rows, old_rows
-from wherry.cli.volume.move import Move
+from wherry.cli.volume.listing import claim_rows, unused_directory_rows
+from wherry.cli.volume.move import VolumeMove
 from wherry.cli.volume.options import with_cluster
-from wherry.cli.volume.transfer import amount, holding, holds_for, say
+from wherry.cli.volume.transfer import create_holds, format_tally, print_status, run_with_holds
 from wherry.client.claim_hold import pods_of, read_claim
 from wherry.client.rest import RestApi
 from wherry.process.flags import Argument, Command, Directory, Flag, Word
@@ -42,13 +42,17 @@ async def list_(
     old: Annotated[bool, "List instead the nodes' directories that no volume uses."] = False,
 ) -> None:
     """Show each claim's node, used space, pods and last backup."""
-    rows = await (old_rows(api) if old else claim_rows(api, "" if everywhere else namespace))
+    rows = await (
+        unused_directory_rows(api) if old else claim_rows(api, "" if everywhere else namespace)
+    )
     if len(rows) > 1:
         click.echo("\n".join(format_columns(rows, gap=3)))
     elif old:
-        say("No old directories.")
+        print_status("No old directories.")
     else:
-        say("No PVCs." if everywhere else f"No PVCs in namespace {namespace}; -A shows all.")
+        print_status(
+            "No PVCs." if everywhere else f"No PVCs in namespace {namespace}; -A shows all."
+        )
 
 
 @click.command("import", cls=Command)
@@ -75,15 +79,15 @@ async def import_(
         with suppress(AlreadyExistsError):
             await api.create(PERSISTENT_VOLUME_CLAIM, body, namespace)
     if not (await read_claim(api, namespace, claim)).bound:
-        await transfer.give_volume(api, namespace, claim, node)
+        await transfer.provision_and_bind(api, namespace, claim, node)
     existing = "replace" if replace else "overwrite" if overwrite else ""
-    copy = partial(transfer.import_, api, namespace, claim, folder, existing)
+    copy = partial(transfer.import_folder, api, namespace, claim, folder, existing)
     if stop or replace:
-        copy = partial(_stopped, api, namespace, claim, "an import", timeout_s, copy)
+        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an import", timeout_s, copy)
     done = await copy()
-    click.echo(f"imported {amount(done.tally)} into PVC {claim} on {done.node}")
+    click.echo(f"imported {format_tally(done.tally)} into PVC {claim} on {done.node}")
     if node not in ("", done.node):
-        say(f"warning: --node had no effect, because the PVC is on {done.node} already")
+        print_status(f"warning: --node had no effect, because the PVC is on {done.node} already")
     for path in done.directories:
         click.echo(f"its previous files are kept: {path} on {done.node}")
 
@@ -101,15 +105,15 @@ async def export(
 ) -> None:
     """Copy the files of a claim into a new or empty folder."""
     transfer.check_empty(folder)
-    copy = partial(transfer.export, api, namespace, claim, folder)
+    copy = partial(transfer.export_to_folder, api, namespace, claim, folder)
     if stop:
-        copy = partial(_stopped, api, namespace, claim, "an export", timeout_s, copy)
+        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an export", timeout_s, copy)
     elif any(pod.spec.node_name for pod in await pods_of(api, namespace, claim)):
-        say("warning: pods may write during the copy; a database needs --stop")
-    click.echo(f"exported {amount(await copy())} to {folder}")
+        print_status("warning: pods may write during the copy; a database needs --stop")
+    click.echo(f"exported {format_tally(await copy())} to {folder}")
 
 
-async def _stopped(
+async def _copy_with_pods_stopped(
     api: RestApi,
     namespace: str,
     claim: str,
@@ -118,17 +122,19 @@ async def _stopped(
     copy: Callable[[], Coroutine[Any, Any, T]],
 ) -> T:
     # No pod is stopped for a copy that the user's rights or the node would refuse.
-    path, holds = transfer.claims_path(namespace), holds_for(api, namespace, [claim], reason)
-    async with transfer.to_agent(api, path, action="measure", claim=claim) as channel:
+    path, holds = transfer.claims_path(namespace), create_holds(api, namespace, [claim], reason)
+    async with transfer.open_agent_channel(api, path, action="measure", claim=claim) as channel:
         await channel.done()
 
-    async def work() -> T:
+    async def stop_pods_and_copy() -> T:
         await transfer.stop_pods(holds, timeout_s)
         result = await copy()
-        await transfer.persist(holds[0].renew)  # the hold has lasted through the copy
+        await transfer.retry_while_unavailable(
+            holds[0].renew
+        )  # the hold has lasted through the copy
         return result
 
-    return await holding(holds, work)
+    return await run_with_holds(holds, stop_pods_and_copy)
 
 
 @click.command(cls=Command)
@@ -150,7 +156,7 @@ async def move(
         if not yes:
             click.confirm("Move?", abort=True, err=True)
 
-    await Move(api, namespace, to, timeout_s).run(claims, confirm)
+    await VolumeMove(api, namespace, to, timeout_s).run(claims, confirm)
 
 
 COMMANDS: Final = (list_, import_, export, move)

@@ -15,20 +15,20 @@ from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import next_of, record_of
 from wherry.cli.volume.move import agent_path
-from wherry.cli.volume.transfer import claims_path, say, to_agent
+from wherry.cli.volume.transfer import claims_path, open_agent_channel, print_status
 from wherry.client.rest import RestApi
-from wherry.explain.answer import plain
+from wherry.explain.answer import printable_line
 
 _AT_ONCE: Final = 8
 
 
-async def _volumes(api: RestApi) -> dict[str, PersistentVolume]:
+async def _list_volumes(api: RestApi) -> dict[str, PersistentVolume]:
     listed = (await api.list(PERSISTENT_VOLUME)).items
     volumes = (msgspec.json.decode(raw, type=PersistentVolume) for raw in listed)
     return {volume.metadata.name: volume for volume in volumes}
 
 
-def _nodes(volume: PersistentVolume | None) -> str:
+def _format_volume_nodes(volume: PersistentVolume | None) -> str:
     if volume is None or (reach := volume.spec.node_affinity.required) is None:
         return ""
     terms = [each for term in reach.node_selector_terms for each in term.match_expressions]
@@ -42,30 +42,37 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
     pods = [msgspec.json.decode(raw, type=Pod) for raw in (await api.list(POD, namespace)).items]
     volumes, room = {}, asyncio.Semaphore(_AT_ONCE)
     with suppress(ForbiddenError):
-        volumes = await _volumes(api)
+        volumes = await _list_volumes(api)
 
-    async def row(claim: PersistentVolumeClaim) -> list[str]:
-        meta, node, used = claim.metadata, _nodes(volumes.get(claim.spec.volume_name)), "-"
+    async def claim_row(claim: PersistentVolumeClaim) -> list[str]:
+        meta, node, used = (
+            claim.metadata,
+            _format_volume_nodes(volumes.get(claim.spec.volume_name)),
+            "-",
+        )
         query = {"action": "measure", "claim": meta.name}
         try:
-            async with room, to_agent(api, claims_path(meta.namespace), **query) as channel:
+            async with (
+                room,
+                open_agent_channel(api, claims_path(meta.namespace), **query) as channel,
+            ):
                 done = await channel.done()
             node, used = done.node, format_size(done.tally.size_bytes)
         except BadRequestError:  # it has no local-path volume
             pass
         except WherryError as error:
             used = "?"
-            say(f"PVC {meta.key} was not measured: {error}")
+            print_status(f"PVC {meta.key} was not measured: {error}")
         users = [p.metadata.name for p in pods if meta.key in p.claim_keys and not p.finished]
         held = f" (held for {record.reason})" if (record := record_of(meta)) else ""
-        notes = backup.notes_of(meta)
+        notes = backup.own_annotations(meta)
         cells = [node or "-", used, (",".join(users) or "-") + held, backup.last_text(notes)]
         cells += [*backup.size_texts(notes), backup.verified_text(notes)]
-        return [meta.namespace, meta.name, *map(plain, cells)]
+        return [meta.namespace, meta.name, *map(printable_line, cells)]
 
     claims = (msgspec.json.decode(raw, type=PersistentVolumeClaim) for raw in listed)
     async with asyncio.TaskGroup() as tasks:
-        rows = [tasks.create_task(row(claim)) for claim in claims]
+        rows = [tasks.create_task(claim_row(claim)) for claim in claims]
     head = [
         "NAMESPACE",
         "CLAIM",
@@ -80,7 +87,7 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
     return [each[1:] if namespace else each for each in (head, *(r.result() for r in rows))]
 
 
-async def old_rows(api: RestApi) -> list[list[str]]:
+async def unused_directory_rows(api: RestApi) -> list[list[str]]:
     """Return a table header and a row per unused local-path directory on the nodes.
 
     A directory is unused if no PersistentVolume has it or is being moved to it.
@@ -89,11 +96,11 @@ async def old_rows(api: RestApi) -> list[list[str]]:
     for raw in (await api.list(NODE)).items:
         name = msgspec.json.decode(raw, type=Meta).metadata.name
         try:
-            async with to_agent(api, agent_path(name), action="list") as channel:
+            async with open_agent_channel(api, agent_path(name), action="list") as channel:
                 found += [(name, path) for path in (await channel.done()).directories]
         except WherryError as error:
-            say(f"the directories of node {name} are missing: {error}")
-    volumes = await _volumes(api)  # after the nodes, so that a new volume is not called old
+            print_status(f"the directories of node {name} are missing: {error}")
+    volumes = await _list_volumes(api)  # after the nodes, so that a new volume is not called old
     used = set()
     for volume in volumes.values():
         place = next_of(volume.metadata)
@@ -104,5 +111,5 @@ async def old_rows(api: RestApi) -> list[list[str]]:
     for node, path in found:
         if not {(node, path), ("", path)} & used:
             volume = volumes.get(path.rpartition("/")[2].partition(".")[0], PersistentVolume())
-            rows.append([node, plain(path), volume.claim_key or "-"])
+            rows.append([node, printable_line(path), volume.claim_key or "-"])
     return rows

@@ -20,14 +20,14 @@ from wherry.api.objects.storage import PersistentVolume
 from wherry.api.quantity import format_size
 from wherry.cli.volume.transfer import (
     POLL_S,
-    amount,
-    holding,
-    holds_for,
+    create_holds,
+    format_tally,
     monotonic,
-    persist,
-    say,
+    open_agent_channel,
+    print_status,
+    retry_while_unavailable,
+    run_with_holds,
     stop_pods,
-    to_agent,
     warn_of_losses,
 )
 from wherry.client.claim_hold import (
@@ -42,7 +42,9 @@ from wherry.client.interactive.volume_stream import CopyError, Done
 from wherry.client.rest import RestApi
 
 
-def obstacles(pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]) -> Iterator[str]:
+def scheduling_obstacles(
+    pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]
+) -> Iterator[str]:
     """Yield the reasons why a replacement of `pod` could not be scheduled on `node`.
 
     `staying` has the PersistentVolumes that are not moved, by the name of their claim.
@@ -63,7 +65,7 @@ def obstacles(pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]) -> 
             yield f"it also uses PVC {claim}, which is elsewhere: name that PVC too"
 
 
-def _owner(volume: PersistentVolume) -> str:
+def _owner_node(volume: PersistentVolume) -> str:
     return local_path.owner(volume.metadata.annotations)
 
 
@@ -72,7 +74,7 @@ def agent_path(node: str, volume: str = "all") -> str:
     return f"{NODE.path('', node, 'proxy')}/volumes/{volume}"
 
 
-class Move:
+class VolumeMove:
     """Moves the local-path volumes of claims in one namespace to the node `to`.
 
     Each wait for pods lasts at most `timeout_s`.
@@ -91,27 +93,31 @@ class Move:
             here = local_path.directory(node.metadata.annotations, volume.metadata.name, "")
             if not here:
                 raise ConfigError(f"the agent of node {self._to} offers no local-path volumes")
-            if _owner(volume) == self._to and f"{local_path.path_of(volume)}.".startswith(here):
-                say(f"PVC {name} is on {self._to} already")
+            if _owner_node(volume) == self._to and f"{local_path.path_of(volume)}.".startswith(
+                here
+            ):
+                print_status(f"PVC {name} is on {self._to} already")
             else:
                 moving[name] = volume
         if not moving:
             return
-        pods = await self._pods(list(moving))
-        await self._check(node, moving, pods)
-        await self._check_room(moving)
+        pods = await self._pods_using_claims(list(moving))
+        await self._check_pods_can_move(node, moving, pods)
+        await self._check_free_space(moving)
         if pods:
-            say(f"pods to stop for the copy: {', '.join(pod.metadata.name for pod in pods)}")
+            print_status(
+                f"pods to stop for the copy: {', '.join(pod.metadata.name for pod in pods)}"
+            )
         confirm()
-        holds = holds_for(self._api, self._namespace, list(moving), f"a move to {self._to}")
-        await holding(holds, partial(self._move, holds, node, moving))
+        holds = create_holds(self._api, self._namespace, list(moving), f"a move to {self._to}")
+        await run_with_holds(holds, partial(self._move_volumes, holds, node, moving))
         await self._wait_for_pods(list(moving), sum(pod.ready and pod.active for pod in pods))
 
-    async def _pods(self, claims: Sequence[str]) -> list[Pod]:
+    async def _pods_using_claims(self, claims: Sequence[str]) -> list[Pod]:
         found = [pod for name in claims for pod in await pods_of(self._api, self._namespace, name)]
         return list({pod.metadata.uid: pod for pod in found}.values())
 
-    async def _check(
+    async def _check_pods_can_move(
         self, node: Node, moving: Mapping[str, PersistentVolume], pods: Sequence[Pod]
     ) -> None:
         staying = {}
@@ -122,35 +128,41 @@ class Move:
                     staying[name] = msgspec.json.decode(raw, type=PersistentVolume)
         for pod in pods:
             check_stoppable(pod)
-            found, name = list(obstacles(pod, node, staying)), pod.metadata.name
-            if await self._named_node(pod) not in ("", self._to):
+            found, name = list(scheduling_obstacles(pod, node, staying)), pod.metadata.name
+            if await self._template_node_name(pod) not in ("", self._to):
                 found.append("its template sets nodeName")
             if found:
                 raise ConfigError(f"pod {name} could not run on {self._to}: {found[0]}")
 
-    async def _ask(self, node: str, volume: str, action: str) -> Done:
+    async def _call_agent(self, node: str, volume: str, action: str) -> Done:
         try:
-            async with to_agent(self._api, agent_path(node, volume), action=action) as channel:
+            async with open_agent_channel(
+                self._api, agent_path(node, volume), action=action
+            ) as channel:
                 return await channel.done()
         except NotFoundError as error:
             raise ConfigError(f"node {node} is gone, or has an older Wherry: {error}") from error
         except WherryError as error:
             raise UnavailableError(f"cannot copy files with node {node}: {error}") from error
 
-    async def _check_room(self, moving: Mapping[str, PersistentVolume]) -> None:
+    async def _check_free_space(self, moving: Mapping[str, PersistentVolume]) -> None:
         """Print each claim's size, and raise `ConfigError` if the target node lacks the space.
 
         A full disk would get other pods evicted.
         """
-        free_bytes, needed_bytes = (await self._ask(self._to, "all", "list")).free_bytes, 0
+        free_bytes, needed_bytes = (await self._call_agent(self._to, "all", "list")).free_bytes, 0
         for name, volume in moving.items():
-            used = (await self._ask(_owner(volume), volume.metadata.name, "measure")).tally
-            say(f"PVC {name}: {format_size(used.size_bytes)}, {_owner(volume)} -> {self._to}")
+            used = (
+                await self._call_agent(_owner_node(volume), volume.metadata.name, "measure")
+            ).tally
+            print_status(
+                f"PVC {name}: {format_size(used.size_bytes)}, {_owner_node(volume)} -> {self._to}"
+            )
             needed_bytes += used.size_bytes
         if needed_bytes > free_bytes:
             raise ConfigError(f"node {self._to} has only {format_size(free_bytes)} free")
 
-    async def _named_node(self, pod: Pod) -> str:
+    async def _template_node_name(self, pod: Pod) -> str:
         """Return `spec.template.spec.nodeName` of the controller of `pod`; "" if there is none."""
         if (owner := pod.metadata.controller) is None:
             return ""
@@ -161,7 +173,7 @@ class Move:
             return str(found["spec"]["template"]["spec"]["nodeName"])
         return ""
 
-    async def _move(
+    async def _move_volumes(
         self, holds: Sequence[Hold], node: Node, planned: Mapping[str, PersistentVolume]
     ) -> None:
         first, volumes = planned[holds[0].claim].metadata.name, []
@@ -169,39 +181,41 @@ class Move:
             name = planned[hold.claim].metadata.name
             path = local_path.directory(node.metadata.annotations, name, hold.id)
             prepare = partial(hold.prepare, self._to, path, first)
-            volumes.append(await persist(prepare, HoldBusyError))
+            volumes.append(await retry_while_unavailable(prepare, HoldBusyError))
             if volumes[-1].metadata.name != name:
                 raise ConfigError(f"nothing was moved: PVC {hold.claim} was recreated meanwhile")
         await stop_pods(holds, self._timeout_s)
         for hold, volume in zip(holds, volumes, strict=True):
-            await self._copy(hold, volume)
+            await self._copy_volume(hold, volume)
         for hold, volume in zip(holds, volumes, strict=True):
-            await persist(hold.switch)
-            old = f"{local_path.path_of(volume)} on {_owner(volume)}"
-            say(f"PVC {hold.claim} is on {self._to}; its old directory is kept: {old}")
+            await retry_while_unavailable(hold.switch)
+            old = f"{local_path.path_of(volume)} on {_owner_node(volume)}"
+            print_status(f"PVC {hold.claim} is on {self._to}; its old directory is kept: {old}")
 
-    async def _copy(self, hold: Hold, volume: PersistentVolume) -> None:
-        raw = await persist(partial(self._api.get, NODE, _owner(volume)))
+    async def _copy_volume(self, hold: Hold, volume: PersistentVolume) -> None:
+        raw = await retry_while_unavailable(partial(self._api.get, NODE, _owner_node(volume)))
         source = {
-            "node": _owner(volume),
+            "node": _owner_node(volume),
             "host": msgspec.json.decode(raw, type=Node).internal_ip,
             "port": str(orjson.loads(raw)["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"]),
         }
         path = agent_path(self._to, volume.metadata.name)
         try:
-            async with to_agent(self._api, path, action="fetch", id=hold.id, **source) as channel:
+            async with open_agent_channel(
+                self._api, path, action="fetch", id=hold.id, **source
+            ) as channel:
                 done = await channel.done()
         except CopyError as error:
             raise CopyError(f"nothing was moved: {error}") from error
         except WherryError as error:
             raise UnavailableError(f"nothing was moved: node {self._to}: {error}") from error
-        say(f"PVC {hold.claim}: copied and compared {amount(done.tally)}")
+        print_status(f"PVC {hold.claim}: copied and compared {format_tally(done.tally)}")
         warn_of_losses(done.tally)
 
     async def _wait_for_pods(self, claims: Sequence[str], wanted: int) -> None:
         deadline = monotonic() + self._timeout_s
         while True:
-            pods = await persist(partial(self._pods, claims))
+            pods = await retry_while_unavailable(partial(self._pods_using_claims, claims))
             ready = [pod.metadata.name for pod in pods if pod.ready and pod.active]
             if len(ready) >= wanted:
                 break
@@ -212,4 +226,4 @@ class Move:
                 )
             await asyncio.sleep(2 * POLL_S)
         for name in ready:
-            say(f"pod {name} is ready")
+            print_status(f"pod {name} is ready")

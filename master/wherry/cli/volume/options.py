@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import wraps
 from typing import Any
 
-from wherry.cli.access import Access, Namespace
+from wherry.cli.access import ClusterAccessFlags, Namespace
 from wherry.process.flags import with_flags
 
 
@@ -12,8 +12,8 @@ def with_cluster(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     """Wrap `async def work(api, namespace, ...)` as a command with -n, --kubeconfig, --context."""
 
     @with_flags
-    def run(*, namespace: Namespace = "", access: Access, **arguments: Any) -> None:
-        access.run(
+    def run(*, namespace: Namespace = "", access: ClusterAccessFlags, **arguments: Any) -> None:
+        access.run_with_api(
             lambda api: work(api, namespace or api.config.namespace, **arguments),
             user_agent="wherry-volume",
         )

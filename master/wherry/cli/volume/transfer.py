@@ -33,12 +33,12 @@ from wherry.client.interactive.volume_stream import (
     CopyError,
     Done,
     Progress,
-    beside,
     file_thread,
+    run_with_side_task,
 )
 from wherry.client.rest import RestApi
-from wherry.explain.answer import plain
-from wherry.system.file_tree import Tally, TreeReader, TreeWriter
+from wherry.explain.answer import printable_line
+from wherry.system.file_tree import TreeReader, TreeTotals, TreeWriter
 
 T = TypeVar("T")
 POLL_S: Final = 0.25
@@ -48,47 +48,47 @@ _ERASE: Final = "\r\033[K"
 monotonic: Final = SystemClock().monotonic
 
 
-def say(text: str) -> None:
+def print_status(text: str) -> None:
     """Print `text` to standard error; on a terminal it replaces the progress line."""
-    click.echo((_ERASE if sys.stderr.isatty() else "") + plain(text), err=True)
+    click.echo((_ERASE if sys.stderr.isatty() else "") + printable_line(text), err=True)
 
 
-def amount(tally: Tally) -> str:
+def format_tally(tally: TreeTotals) -> str:
     """Format the file count and size of `tally`, such as `3 files, 1.5 MiB`."""
     files = "1 file" if tally.files == 1 else f"{tally.files:,} files"
     return f"{files}, {format_size(tally.size_bytes)}"
 
 
-def warn_of_losses(*tallies: Tally) -> None:
+def warn_of_losses(*tallies: TreeTotals) -> None:
     """Print warnings about special files, owners and extended attributes that a copy has lost."""
     if count := sum(tally.skipped for tally in tallies):
-        say(f"warning: sockets and device files are not copied ({count})")
+        print_status(f"warning: sockets and device files are not copied ({count})")
     if count := sum(tally.lost_owners for tally in tallies):
-        say(f"warning: owners were not kept ({count}); only root can set them")
+        print_status(f"warning: owners were not kept ({count}); only root can set them")
     if count := sum(tally.lost_attributes for tally in tallies):
-        say(f"warning: extended attributes were not kept ({count})")
+        print_status(f"warning: extended attributes were not kept ({count})")
 
 
 @asynccontextmanager
-async def to_agent(api: RestApi, path: str, **query: str) -> AsyncIterator[Channel]:
+async def open_agent_channel(api: RestApi, path: str, **query: str) -> AsyncIterator[Channel]:
     """Open a volume stream to a node's agent at the API path `path`, and yield its channel.
 
     The agent's progress is printed: in place on a terminal, otherwise every 10 s.
     """
     shown_at = monotonic()
 
-    def show(progress: Progress) -> None:
+    def show_progress(progress: Progress) -> None:
         nonlocal shown_at
-        line = f"{progress.step}: {amount(progress.tally)}"
+        line = f"{progress.step}: {format_tally(progress.tally)}"
         if progress.step and sys.stderr.isatty():
             click.echo(_ERASE + line, nl=False, err=True)
         elif progress.step and monotonic() > shown_at + 10:
             shown_at = monotonic()
-            say(line)
+            print_status(line)
 
     async with api.stream("POST", f"{path}?{urlencode(query)}", headers=UPGRADE) as response:
         channel = Channel.over(response.connection)
-        channel.on_progress = show
+        channel.on_progress = show_progress
         try:
             yield channel
         finally:
@@ -101,7 +101,7 @@ def claims_path(namespace: str) -> str:
     return POD.path(quote(namespace, safe=""), ALL_PODS, "exec")
 
 
-async def persist(step: Callable[[], Awaitable[T]], *also: type[WherryError]) -> T:
+async def retry_while_unavailable(step: Callable[[], Awaitable[T]], *also: type[WherryError]) -> T:
     """Return the result of `step`, retrying while the API server is unavailable or times out.
 
     Errors of the types in `also` are retried too. It gives up after `EXPIRES_S` and 30 s more.
@@ -116,17 +116,17 @@ async def persist(step: Callable[[], Awaitable[T]], *also: type[WherryError]) ->
                 raise
             if str(error) != told:
                 told = str(error)
-                say(f"waiting: {told}")
+                print_status(f"waiting: {told}")
         await asyncio.sleep(1)
 
 
-def holds_for(api: RestApi, namespace: str, claims: Sequence[str], reason: str) -> list[Hold]:
+def create_holds(api: RestApi, namespace: str, claims: Sequence[str], reason: str) -> list[Hold]:
     """Return a `Hold`, which keeps pods off a claim, for each of `claims`; all share a new id."""
     name = secrets.token_hex(4)
     return [Hold(api, namespace, claim, name, reason) for claim in claims]
 
 
-async def holding(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def run_with_holds(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Take `holds` on their claims, run `work` while renewing them, and release them afterwards.
 
     `work` is cancelled if a hold is lost.
@@ -135,33 +135,35 @@ async def holding(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, 
 
     async def take_and_work() -> T:
         for hold in holds:
-            await persist(hold.take, HoldBusyError)
+            await retry_while_unavailable(hold.take, HoldBusyError)
             taken.append(hold)
         return await work()
 
-    async def renew() -> None:
+    async def renew_holds() -> None:
         while True:
             await asyncio.sleep(_RENEW_S)
             for hold in taken:
-                await persist(hold.renew)
+                await retry_while_unavailable(hold.renew)
 
     try:
-        return await beside(take_and_work(), renew())
+        return await run_with_side_task(take_and_work(), renew_holds())
     finally:
         for hold in holds:
             try:
                 await hold.release()
             except WherryError as error:
                 if hold in taken:
-                    say(f"the hold on PVC {hold.claim} stays for up to a minute: {error}")
+                    print_status(f"the hold on PVC {hold.claim} stays for up to a minute: {error}")
 
 
 async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
     """Delete the pods that use the claims of `holds`, and wait until the pods are gone."""
     deadline, told = monotonic() + timeout_s, set[str]()
-    while left := {name for hold in holds for name in await persist(hold.stop_pods)}:
+    while left := {
+        name for hold in holds for name in await retry_while_unavailable(hold.stop_pods)
+    }:
         for name in sorted(left - told):
-            say(f"stopping pod {name}")
+            print_status(f"stopping pod {name}")
         told |= left
         if monotonic() > deadline:
             where = f"pod/{min(left)} -n {holds[0].namespace}"
@@ -169,7 +171,7 @@ async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
         await asyncio.sleep(POLL_S)
 
 
-async def give_volume(api: RestApi, namespace: str, name: str, node: str) -> None:
+async def provision_and_bind(api: RestApi, namespace: str, name: str, node: str) -> None:
     """Provision a local-path volume for the unbound claim `name`, and wait until it is bound.
 
     The volume is created on `node`, which may be "" if only one node offers such volumes.
@@ -197,7 +199,9 @@ async def give_volume(api: RestApi, namespace: str, name: str, node: str) -> Non
             await provision(api, namespace, name, None)
 
 
-async def import_(api: RestApi, namespace: str, claim: str, folder: Path, existing: str) -> Done:
+async def import_folder(
+    api: RestApi, namespace: str, claim: str, folder: Path, existing: str
+) -> Done:
     """Copy `folder` into a bound PersistentVolumeClaim, and return the agent's result.
 
     `existing` says how to treat files in the claim: "" refuses to overwrite, "overwrite" overwrites
@@ -205,13 +209,13 @@ async def import_(api: RestApi, namespace: str, claim: str, folder: Path, existi
     """
     reader, query = TreeReader(folder), {"claim": claim, "existing": existing}
 
-    async def send(channel: Channel) -> None:
+    async def send_folder(channel: Channel) -> None:
         with file_thread() as thread:
             await channel.send_tree(reader, thread)
         await channel.send(Done(reader.tally))
 
-    async with to_agent(api, claims_path(namespace), action="import", **query) as channel:
-        done = await beside(channel.done(), send(channel))
+    async with open_agent_channel(api, claims_path(namespace), action="import", **query) as channel:
+        done = await run_with_side_task(channel.done(), send_folder(channel))
     warn_of_losses(reader.tally, done.tally)
     return done
 
@@ -223,10 +227,12 @@ def check_empty(folder: Path) -> None:
             raise CopyError(f"{folder} is not empty: name a new folder")
 
 
-async def export(api: RestApi, namespace: str, claim: str, folder: Path) -> Tally:
+async def export_to_folder(api: RestApi, namespace: str, claim: str, folder: Path) -> TreeTotals:
     """Copy a claim's files into a folder that is missing or empty."""
     check_empty(folder)
-    async with to_agent(api, claims_path(namespace), action="export", claim=claim) as channel:
+    async with open_agent_channel(
+        api, claims_path(namespace), action="export", claim=claim
+    ) as channel:
         try:
             with file_thread() as thread:
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # noqa: ASYNC240  # a command

@@ -15,15 +15,15 @@ from wherry.controllers.views import ClusterRole
 _AGGREGATED = "aggregated"
 
 
-def _index(role: ClusterRole) -> Iterable[str]:
+def _aggregated_role_index(role: ClusterRole) -> Iterable[str]:
     return () if role.aggregation_rule is None else (_AGGREGATED,)
 
 
-def _all_aggregated(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+def _aggregated_role_keys(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     return [role.metadata.name for role in caches[CLUSTER_ROLE].by_index(_AGGREGATED, _AGGREGATED)]
 
 
-def _encoded(rule: dict[str, Any]) -> bytes:
+def _canonical_rule_json(rule: dict[str, Any]) -> bytes:
     return orjson.dumps({k: v for k, v in rule.items() if v}, option=orjson.OPT_SORT_KEYS)
 
 
@@ -31,8 +31,8 @@ class ClusterRoleAggregationController:
     """Copies into an aggregated ClusterRole the rules of the ClusterRoles that it selects."""
 
     name = "clusterrole-aggregation-controller"
-    indices = (Index(CLUSTER_ROLE, _AGGREGATED, _index),)
-    sources = (Source(CLUSTER_ROLE, _all_aggregated),)
+    indices = (Index(CLUSTER_ROLE, _AGGREGATED, _aggregated_role_index),)
+    sources = (Source(CLUSTER_ROLE, _aggregated_role_keys),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Copy the selected roles' rules into the ClusterRole `key`, by selector, then name."""
@@ -42,14 +42,14 @@ class ClusterRoleAggregationController:
         others = sorted(env.caches[CLUSTER_ROLE].values(), key=lambda each: each.metadata.name)
         selectors = [each.compiled() for each in role.aggregation_rule.cluster_role_selectors]
         desired = {
-            _encoded(rule): rule
+            _canonical_rule_json(rule): rule
             for selector in selectors
             for other in others
             if other is not role and selector.matches(other.metadata.labels)
             for rule in other.rules or ()
         }
         # Compared as sets: two roles that select each other would reorder their rules for ever.
-        if desired.keys() == {_encoded(rule) for rule in role.rules or ()}:
+        if desired.keys() == {_canonical_rule_json(rule) for rule in role.rules or ()}:
             return NOTHING
         body = {"rules": list(desired.values()) or None}
         return Result([Patch(CLUSTER_ROLE, "", key, body, revision=role.metadata.resource_version)])

@@ -21,7 +21,7 @@ from wherry.control.framework import (
 from wherry.controllers.views import ConfigMap, Namespace
 
 
-def _named(name: str) -> Callable[[Caches, Any, Any], Iterable[str]]:
+def _namespace_keys_for_name(name: str) -> Callable[[Caches, Any, Any], Iterable[str]]:
     """Return a key function that queues a namespace when its object `name` changes or is gone."""
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
@@ -31,7 +31,7 @@ def _named(name: str) -> Callable[[Caches, Any, Any], Iterable[str]]:
     return keys
 
 
-def _alive(env: Environment, name: str) -> bool:
+def _is_namespace_active(env: Environment, name: str) -> bool:
     namespace: Namespace | None = env.caches[NAMESPACE].get(name)
     return namespace is not None and not namespace.metadata.deleting
 
@@ -45,13 +45,13 @@ class ServiceAccountController:
     def __init__(self) -> None:
         self.sources = (
             Source(NAMESPACE, own_key),
-            Source(SERVICE_ACCOUNT, _named(DEFAULT_ACCOUNT)),
+            Source(SERVICE_ACCOUNT, _namespace_keys_for_name(DEFAULT_ACCOUNT)),
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Create the `default` ServiceAccount in the namespace `key` if it is missing."""
         have = env.caches[SERVICE_ACCOUNT].get(f"{key}/{DEFAULT_ACCOUNT}")
-        if have is not None or not _alive(env, key):
+        if have is not None or not _is_namespace_active(env, key):
             return Result()
         return Result([Create(SERVICE_ACCOUNT, key, default_account(key), exists_ok=True)])
 
@@ -70,12 +70,12 @@ class RootCAPublisher:
         self._ca = ca
         self.sources = (
             Source(NAMESPACE, own_key),
-            Source(CONFIG_MAP, _named(ROOT_CA)),
+            Source(CONFIG_MAP, _namespace_keys_for_name(ROOT_CA)),
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Create or repair the ConfigMap `kube-root-ca.crt` in the namespace `key`."""
-        if not _alive(env, key):
+        if not _is_namespace_active(env, key):
             return Result()
         have: ConfigMap | None = env.caches[CONFIG_MAP].get(f"{key}/{ROOT_CA}")
         if have is None:

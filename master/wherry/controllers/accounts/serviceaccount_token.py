@@ -30,16 +30,16 @@ _UID: Final = "kubernetes.io/service-account.uid"
 _BY_ACCOUNT: Final = "serviceAccount"
 
 
-def _account_of(secret: Secret) -> Iterable[str]:
+def _service_account_index(secret: Secret) -> Iterable[str]:
     meta = secret.metadata
     return (f"{meta.namespace}/{meta.annotations.get(_NAME)}",) if secret.type == _TYPE else ()
 
 
-def _itself(_caches: Caches, _old: Any, new: Secret | None) -> Iterable[str]:
+def _token_secret_keys(_caches: Caches, _old: Any, new: Secret | None) -> Iterable[str]:
     return (new.metadata.key,) if new is not None and new.type == _TYPE else ()
 
 
-def _its_secrets(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _account_secret_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     account = (old if new is None else new).metadata.key
     return [secret.metadata.key for secret in caches[SECRET].by_index(_BY_ACCOUNT, account)]
 
@@ -53,8 +53,8 @@ class ServiceAccountTokenController:
     """
 
     name = "serviceaccount-token-controller"
-    indices = (Index(SECRET, _BY_ACCOUNT, _account_of),)
-    sources = (Source(SECRET, _itself), Source(SERVICE_ACCOUNT, _its_secrets))
+    indices = (Index(SECRET, _BY_ACCOUNT, _service_account_index),)
+    sources = (Source(SECRET, _token_secret_keys), Source(SERVICE_ACCOUNT, _account_secret_keys))
 
     def __init__(self, key: str, ca: str) -> None:
         self._key = key
@@ -74,14 +74,14 @@ class ServiceAccountTokenController:
         actual = (await env.fetch_object(SECRET, meta.name, meta.namespace)).get("data", {})
         texts = {"namespace": meta.namespace, "ca.crt": self._ca}
         if not actual.get("token"):
-            texts["token"] = self._token(account.metadata, meta.name)
+            texts["token"] = self._sign_token(account.metadata, meta.name)
         data = {k: base64.b64encode(text.encode()).decode() for k, text in texts.items() if text}
         if data.items() <= actual.items():
             return NOTHING
         body = {"metadata": {"annotations": {_UID: account.metadata.uid}}, "data": data}
         return Result([Patch(SECRET, meta.namespace, meta.name, body, revision=revision)])
 
-    def _token(self, account: ObjectMeta, secret: str) -> str:
+    def _sign_token(self, account: ObjectMeta, secret: str) -> str:
         import jwt  # with cryptography 8 MB, and most clusters have no such Secret
 
         user = f"system:serviceaccount:{account.namespace}:{account.name}"

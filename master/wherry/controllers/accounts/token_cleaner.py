@@ -25,7 +25,7 @@ TOKEN: Final = "bootstrap.kubernetes.io/token"  # noqa: S105  # a type
 NAMESPACE: Final = "kube-system"
 
 
-def expires_s(secret: Secret) -> float | None:
+def token_expiry_s(secret: Secret) -> float | None:
     """Return when the bootstrap token in `secret` expires, in epoch seconds.
 
     Return None if the Secret is not a bootstrap token or has no valid `expiration`.
@@ -48,7 +48,7 @@ class TokenCleaner:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Delete the Secret `key` if its bootstrap token has expired, else requeue it."""
         secret: Secret | None = env.caches[SECRET].get(key)
-        until_s = None if secret is None else expires_s(secret)
+        until_s = None if secret is None else token_expiry_s(secret)
         if secret is None or until_s is None:
             return NOTHING
         if until_s > env.now:

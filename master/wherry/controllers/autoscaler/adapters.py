@@ -12,8 +12,8 @@ from wherry.api.errors import InvalidQuantityError, StatusError, UnavailableErro
 from wherry.api.kinds import NAMESPACE, Kind
 from wherry.api.selectors import format_selector
 from wherry.control.framework import Environment
-from wherry.controllers.autoscaler.replica_calculator import thousandths
-from wherry.controllers.autoscaler.views import Metric, MetricValue, OtherMetric
+from wherry.controllers.autoscaler.replica_calculator import to_milli_units
+from wherry.controllers.autoscaler.views import CustomMetricSource, MetricSpec, MetricValue
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 
 Reading = Sequence[tuple[str, int]] | str
@@ -21,8 +21,8 @@ Reading = Sequence[tuple[str, int]] | str
 _LARGEST: Final = 2**63 - 1
 
 
-async def read(
-    env: Environment, metric: Metric, namespace: str, pods: str, described: Kind | None
+async def read_metric(
+    env: Environment, metric: MetricSpec, namespace: str, pods: str, described: Kind | None
 ) -> Reading:
     """Fetch a Pods, Object or External metric from its adapter; return its values or an error text.
 
@@ -38,34 +38,38 @@ async def read(
     match metric.type:
         case "Pods":
             path = f"pods/*/{metric.pods.metric.name}"
-            return await _fetch(env, CUSTOM_GROUP, path, namespace, pods, _selector(metric.pods))
+            return await _fetch_metric_values(
+                env, CUSTOM_GROUP, path, namespace, pods, _format_metric_selector(metric.pods)
+            )
         case "Object":
             of, name = metric.object.described_object, metric.object.metric.name
             if described is None:
                 return f'no matches for kind "{of.kind}" in group "{of.group}"'
             # An autoscaler sees the metrics of its own namespace only, whichever it names.
             where = "metrics" if described == NAMESPACE else f"{described.qualified}/{of.name}"
-            selector = _selector(metric.object)
-            return await _fetch(env, CUSTOM_GROUP, f"{where}/{name}", namespace, "", selector)
+            selector = _format_metric_selector(metric.object)
+            return await _fetch_metric_values(
+                env, CUSTOM_GROUP, f"{where}/{name}", namespace, "", selector
+            )
         case "External":
-            name, selector = metric.external.metric.name, _selector(metric.external)
-            return await _fetch(env, EXTERNAL_GROUP, name, namespace, selector, "")
+            name, selector = metric.external.metric.name, _format_metric_selector(metric.external)
+            return await _fetch_metric_values(env, EXTERNAL_GROUP, name, namespace, selector, "")
         case _:
             return ()
 
 
-def _selector(metric: OtherMetric) -> str:
+def _format_metric_selector(metric: CustomMetricSource) -> str:
     return format_selector(metric.metric.selector or {})
 
 
-async def _fetch(
+async def _fetch_metric_values(
     env: Environment, group: str, path: str, namespace: str, labels: str, fields: str
 ) -> Reading:
     kind, api = Kind(group, "", "MetricValue", path), f"{group.partition('.')[0]} metrics API"
     try:
         found = await env.fetch_objects(kind, namespace, labels=labels, fields=fields)
         values = [
-            (each.described_object.name, max(-_LARGEST, min(thousandths(each.value), _LARGEST)))
+            (each.described_object.name, max(-_LARGEST, min(to_milli_units(each.value), _LARGEST)))
             for each in msgspec.convert(found, list[MetricValue])
         ]
     except (StatusError, UnavailableError, msgspec.ValidationError, InvalidQuantityError) as error:

@@ -5,7 +5,7 @@ subresource and the usage of its pods from `metrics.k8s.io`, and `reconcile` dec
 
     usage -> replica_calculator -> the largest of all metrics -> scaling_rules -> scale
 
-The rules need to know what was asked for and done before: that is `Memory`. A new leader begins with
+The rules need to know what was asked for and done before: that is `ScalingHistory`. A new leader begins with
 the present replicas as the first recommendation, so it scales down only after a whole stabilisation
 window. Of changes it knows the last, from the autoscaler's status: how many replicas until the next
 pass has written the status, and later only when.
@@ -33,24 +33,29 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     namespace_index,
-    nobody,
+    no_keys,
     reference,
 )
-from wherry.controllers.autoscaler.adapters import Reading, read
-from wherry.controllers.autoscaler.metrics import ask
+from wherry.controllers.autoscaler.adapters import Reading, read_metric
+from wherry.controllers.autoscaler.metrics import combine_proposals
 from wherry.controllers.autoscaler.replica_calculator import (
-    StartUp,
+    CpuStartupPeriod,
     Tolerance,
-    propose,
-    propose_total,
-    thousandths,
+    propose_replicas,
+    propose_replicas_for_total,
+    to_milli_units,
 )
-from wherry.controllers.autoscaler.scaling_rules import Change, Reason, Recommendation, allow
+from wherry.controllers.autoscaler.scaling_rules import (
+    ConditionReason,
+    Recommendation,
+    ScaleEvent,
+    apply_scaling_rules,
+)
 from wherry.controllers.autoscaler.views import (
     HorizontalPodAutoscaler,
     PodMetrics,
@@ -79,17 +84,17 @@ class AutoscalerConfig:
     sync_period_s: float = 15.0
     downscale_stabilization_s: float = 300.0
     tolerance: float = 0.1
-    start_up: StartUp = field(default_factory=StartUp)
+    start_up: CpuStartupPeriod = field(default_factory=CpuStartupPeriod)
 
 
 @dataclass(slots=True)
-class Memory:
+class ScalingHistory:
     """An autoscaler's recent recommendations and changes of replicas."""
 
     recent: list[Recommendation] = field(default_factory=list)
-    changes: list[Change] = field(default_factory=list)
+    changes: list[ScaleEvent] = field(default_factory=list)
 
-    def begin(self, replicas: int, now: float) -> None:
+    def prune_and_seed(self, replicas: int, now: float) -> None:
         """Drop history older than an hour; if no recommendation is left, add `replicas`."""
         self.recent = [r for r in self.recent if r.at >= now - _REMEMBERED_S]
         self.changes = [c for c in self.changes if c.at >= now - _REMEMBERED_S]
@@ -98,7 +103,7 @@ class Memory:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class ScaleTarget:
     """The workload that an autoscaler scales, as read from the API for one reconcile pass.
 
     Attributes:
@@ -120,8 +125,8 @@ class Target:
 
 def reconcile(
     hpa: HorizontalPodAutoscaler,
-    target: Target,
-    memory: Memory,
+    target: ScaleTarget,
+    memory: ScalingHistory,
     *,
     config: AutoscalerConfig,
     failure: str,
@@ -137,51 +142,55 @@ def reconcile(
         failure: Why the workload could not be scaled a moment ago, "" if it could.
         now: The current time, in epoch seconds.
     """
-    this = _Pass(hpa, config, now)
+    this = _HpaReconciliation(hpa, config, now)
     scale = target.scale
     if isinstance(scale, str):
-        this.warn("FailedGetScale", scale)
+        this.add_warning_event("FailedGetScale", scale)
         why = f"the HPA controller was unable to get the target's current scale: {scale}"
-        this.set(_ABLE, "False", Reason("FailedGetScale", why))
-        return this.result({})
+        this.set_condition(_ABLE, "False", ConditionReason("FailedGetScale", why))
+        return this.build_result({})
     why = "the HPA controller was able to get the target's current scale"
-    this.set(_ABLE, "True", Reason("SucceededGetScale", why))
+    this.set_condition(_ABLE, "True", ConditionReason("SucceededGetScale", why))
     current = scale.spec.replicas
-    memory.begin(current, now)
+    memory.prune_and_seed(current, now)
     statuses: Sequence[Json] = ()
     if not current:
         why = "scaling is disabled since the replica count of the target is zero"
-        this.set(_ACTIVE, "False", Reason("ScalingDisabled", why))
-        return this.result(_status(0, 0))
+        this.set_condition(_ACTIVE, "False", ConditionReason("ScalingDisabled", why))
+        return this.build_result(_status_patch(0, 0))
     if current > hpa.spec.max_replicas:
         wanted, why = hpa.spec.max_replicas, "Current number of replicas above Spec.MaxReplicas"
     elif current < hpa.spec.min_replicas:
         wanted, why = hpa.spec.min_replicas, "Current number of replicas below Spec.MinReplicas"
     else:
-        answer = _by_metrics(this, target, scale, memory)
-        if isinstance(answer, _Unknown):
-            this.warn("FailedComputeMetricsReplicas", answer.why)
-            return this.result(_status(current, None, answer.statuses))
+        answer = _replicas_from_metrics(this, target, scale, memory)
+        if isinstance(answer, _NoRecommendation):
+            this.add_warning_event("FailedComputeMetricsReplicas", answer.why)
+            return this.build_result(_status_patch(current, None, answer.statuses))
         wanted, why, statuses = answer
     if wanted == current:
-        return this.result(_status(current, current, statuses))
+        return this.build_result(_status_patch(current, current, statuses))
     if failure:
         why = f"the HPA controller was unable to update the target scale: {failure}"
-        this.set(_ABLE, "False", Reason("FailedUpdateScale", why))
-        return this.result(_status(current, None, statuses))
+        this.set_condition(_ABLE, "False", ConditionReason("FailedUpdateScale", why))
+        return this.build_result(_status_patch(current, None, statuses))
     done = f"the HPA controller was able to update the target scale to {wanted}"
-    this.set(_ABLE, "True", Reason("SucceededRescale", done))
-    this.scale(target.custom or scaled_kind(hpa.spec.scale_target_ref), wanted, why)
-    return this.result(_status(current, wanted, statuses) | {"lastScaleTime": format_time(now)})
+    this.set_condition(_ABLE, "True", ConditionReason("SucceededRescale", done))
+    this.add_scale_patch(
+        target.custom or builtin_target_kind(hpa.spec.scale_target_ref), wanted, why
+    )
+    return this.build_result(
+        _status_patch(current, wanted, statuses) | {"lastScaleTime": format_time(now)}
+    )
 
 
-def _status(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> Json:
+def _status_patch(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> Json:
     """Return an autoscaler's status patch; `desiredReplicas` is left alone if `desired` is None."""
     status: Json = {"currentReplicas": current or None, "currentMetrics": list(metrics) or None}
     return status if desired is None else status | {"desiredReplicas": desired}
 
 
-class _Pass:
+class _HpaReconciliation:
     """Collects the actions and status conditions of one reconcile of a HorizontalPodAutoscaler."""
 
     def __init__(self, hpa: HorizontalPodAutoscaler, config: AutoscalerConfig, now: float) -> None:
@@ -192,11 +201,11 @@ class _Pass:
         self._actions: list[Emit | Patch] = []
         self._conditions: list[Json] = list(hpa.status.get("conditions", ()))
 
-    def warn(self, reason: str, message: str) -> None:
+    def add_warning_event(self, reason: str, message: str) -> None:
         """Add a Warning Event about the autoscaler to the actions."""
         self._actions.append(Emit(self._ref, "Warning", reason, message))
 
-    def set(self, type_: str, status: str, why: Reason) -> None:
+    def set_condition(self, type_: str, status: str, why: ConditionReason) -> None:
         """Add or replace the condition `type_`; its time changes only with its `status`."""
         places = [at for at, each in enumerate(self._conditions) if each["type"] == type_]
         old = self._conditions[places[0]] if places else {}
@@ -210,10 +219,10 @@ class _Pass:
         at = places[0] if places else len(self._conditions)
         self._conditions[at : at + 1] = [new]
 
-    def scale(self, kind: Kind | None, replicas: int, why: str) -> None:
+    def add_scale_patch(self, kind: Kind | None, replicas: int, why: str) -> None:
         """Add a patch that scales the workload to `replicas`, unless `kind` is None."""
         size = f"New size: {replicas}; reason: {why}"
-        telling = Telling(
+        telling = OutcomeEvents(
             self._ref, ("SuccessfulRescale", size), ("FailedRescale", f"{size}; error: {{error}}")
         )
         meta = self.hpa.metadata
@@ -223,7 +232,7 @@ class _Pass:
                 Patch(kind, meta.namespace, name, body, subresource="scale", telling=telling)
             )
 
-    def result(self, status: Json) -> Result:
+    def build_result(self, status: Json) -> Result:
         """Return the collected actions, plus a status patch if `status` or a condition changed."""
         old = self.hpa.status
         new = status | {"conditions": self._conditions}
@@ -243,35 +252,35 @@ class _Pass:
 
 
 @dataclass(frozen=True, slots=True)
-class _Unknown:
+class _NoRecommendation:
     """The result when the metrics give no replica count: the reason, and the metrics' statuses."""
 
     why: str
     statuses: Sequence[Json] = ()
 
 
-def _by_metrics(
-    this: _Pass, target: Target, scale: Scale, memory: Memory
-) -> tuple[int, str, Sequence[Json]] | _Unknown:
+def _replicas_from_metrics(
+    this: _HpaReconciliation, target: ScaleTarget, scale: Scale, memory: ScalingHistory
+) -> tuple[int, str, Sequence[Json]] | _NoRecommendation:
     """Return the replicas that metrics and scaling rules give, the reason, and `currentMetrics`.
 
-    Return `_Unknown` if the selector is unusable or the metrics give no number.
+    Return `_NoRecommendation` if the selector is unusable or the metrics give no number.
     """
     selector, spec, now = scale.status.selector, this.hpa.spec, this.now
     current = scale.spec.replicas
-    if wrong := _wrong_selector(selector, target.autoscalers):
+    if wrong := _selector_problem(selector, target.autoscalers):
         reason, event, why = wrong
-        this.warn(event, why)
+        this.add_warning_event(event, why)
         missing = "the HPA target's scale is missing a selector"
-        this.set(_ACTIVE, "False", Reason(reason, why if selector else missing))
-        return _Unknown(why)
-    pods, tolerance = target.pods, _tolerance(this.hpa, this.config.tolerance)
-    asked = ask(
+        this.set_condition(_ACTIVE, "False", ConditionReason(reason, why if selector else missing))
+        return _NoRecommendation(why)
+    pods, tolerance = target.pods, _effective_tolerance(this.hpa, this.config.tolerance)
+    asked = combine_proposals(
         spec.metrics,
         target.usage,
         target.readings,
         partial(
-            propose,
+            propose_replicas,
             pods=pods,
             current=current,
             tolerance=tolerance,
@@ -279,7 +288,7 @@ def _by_metrics(
             now=now,
         ),
         partial(
-            propose_total,
+            propose_replicas_for_total,
             pods=pods,
             current=current,
             existing=scale.status.replicas,
@@ -289,15 +298,15 @@ def _by_metrics(
         namespace=this.hpa.metadata.namespace,
     )
     for each in asked.failures:
-        this.warn(each.reason, each.message)
+        this.add_warning_event(each.reason, each.message)
     if asked.replicas is None:
         first = asked.failures[0]
         why = f"the HPA was unable to compute the replica count: {first.message}"
-        this.set(_ACTIVE, "False", Reason(first.reason, why))
-        return _Unknown(asked.summary, asked.statuses)
+        this.set_condition(_ACTIVE, "False", ConditionReason(first.reason, why))
+        return _NoRecommendation(asked.failure_summary, asked.statuses)
     why = f"the HPA was able to successfully calculate a replica count from {asked.metric}"
-    this.set(_ACTIVE, "True", Reason("ValidMetricFound", why))
-    allowed = allow(
+    this.set_condition(_ACTIVE, "True", ConditionReason("ValidMetricFound", why))
+    allowed = apply_scaling_rules(
         spec,
         asked.replicas,
         current=current,
@@ -307,14 +316,14 @@ def _by_metrics(
         now=now,
     )
     memory.recent.append(Recommendation(asked.replicas, now))
-    this.set(_ABLE, "True", allowed.able)
-    this.set(_LIMITED, str(allowed.is_limited), allowed.limited)
+    this.set_condition(_ABLE, "True", allowed.able)
+    this.set_condition(_LIMITED, str(allowed.is_limited), allowed.limited)
     why = f"{asked.metric} above target" if asked.replicas > current else ""
     why = "All metrics below target" if asked.replicas < current else why
     return allowed.replicas, why, asked.statuses
 
 
-def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str, str] | None:
+def _selector_problem(selector: str, autoscalers: Sequence[str]) -> tuple[str, str, str] | None:
     """Return condition reason, Event reason and message for an unusable selector, else None.
 
     A selector is unusable if it is empty or invalid, or if several `autoscalers` scale its pods.
@@ -333,21 +342,21 @@ def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str
     return None
 
 
-def _tolerance(hpa: HorizontalPodAutoscaler, default: float) -> Tolerance:
+def _effective_tolerance(hpa: HorizontalPodAutoscaler, default: float) -> Tolerance:
     behavior = hpa.spec.behavior
     own = (behavior.scale_down.tolerance, behavior.scale_up.tolerance) if behavior else (None, None)
-    down, up = (default if text is None else thousandths(text) / 1000 for text in own)
+    down, up = (default if text is None else to_milli_units(text) / 1000 for text in own)
     return Tolerance(down, up)
 
 
-def scaled_kind(ref: TargetRef) -> Kind | None:
+def builtin_target_kind(ref: TargetRef) -> Kind | None:
     """Return the built-in kind with the group and kind of `ref`, ignoring the version, or None."""
     found = (k for k in BUILT_IN if (k.group, k.kind) == (ref.group, ref.kind))
     return next(found, None)
 
 
-def _any_kind(caches: Caches, ref: TargetRef) -> Kind | None:
-    return scaled_kind(ref) or referenced_kind(caches, ref.api_version, ref.kind)
+def _resolve_target_kind(caches: Caches, ref: TargetRef) -> Kind | None:
+    return builtin_target_kind(ref) or referenced_kind(caches, ref.api_version, ref.kind)
 
 
 class HorizontalPodAutoscalerController:
@@ -361,13 +370,13 @@ class HorizontalPodAutoscalerController:
 
     def __init__(self, config: AutoscalerConfig) -> None:
         self._config = config
-        self._memories: dict[str, Memory] = {}
+        self._memories: dict[str, ScalingHistory] = {}
         self.sources = (
-            Source(HORIZONTAL_POD_AUTOSCALER, self._follow, config.sync_period_s),
-            *(Source(kind, nobody) for kind in (POD, kinds.CUSTOM_RESOURCE_DEFINITION, *SCALABLE)),
+            Source(HORIZONTAL_POD_AUTOSCALER, self._on_hpa_change, config.sync_period_s),
+            *(Source(kind, no_keys) for kind in (POD, kinds.CUSTOM_RESOURCE_DEFINITION, *SCALABLE)),
         )
 
-    def _follow(
+    def _on_hpa_change(
         self,
         _caches: Caches,
         old: HorizontalPodAutoscaler | None,
@@ -386,42 +395,44 @@ class HorizontalPodAutoscalerController:
         scaled = status.get("lastScaleTime")
         if scaled and (old is None or old.status.get("lastScaleTime") != scaled):
             by = status.get("desiredReplicas", 0) - status.get("currentReplicas", 0)
-            self._memory(key).changes.append(Change(by or None, parse_time(scaled)))
+            self._history_for(key).changes.append(ScaleEvent(by or None, parse_time(scaled)))
         return (key,)
 
-    def _memory(self, key: str) -> Memory:
-        return self._memories.setdefault(key, Memory())
+    def _history_for(self, key: str) -> ScalingHistory:
+        return self._memories.setdefault(key, ScalingHistory())
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         hpa: HorizontalPodAutoscaler | None = env.caches[HORIZONTAL_POD_AUTOSCALER].get(key)
         if hpa is None or not env.current:
             return Result()
-        target = await self._read(hpa, env)
+        target = await self._read_scale_target(hpa, env)
         return reconcile(
             hpa,
             target,
-            self._memory(key),
+            self._history_for(key),
             config=self._config,
             failure=env.failure,
             now=env.now,
         )
 
-    async def _read(self, hpa: HorizontalPodAutoscaler, env: Environment) -> Target:
+    async def _read_scale_target(
+        self, hpa: HorizontalPodAutoscaler, env: Environment
+    ) -> ScaleTarget:
         ref, namespace = hpa.spec.scale_target_ref, hpa.metadata.namespace
         custom = referenced_kind(env.caches, ref.api_version, ref.kind)
-        kind = custom or scaled_kind(ref)
+        kind = custom or builtin_target_kind(ref)
         if kind is None:
-            return Target(f'no matches for kind "{ref.kind}" in group "{ref.group}"')
+            return ScaleTarget(f'no matches for kind "{ref.kind}" in group "{ref.group}"')
         if custom is None and BUILT_IN[kind].subresource("scale") is None:
-            return Target("the server could not find the requested resource")
+            return ScaleTarget("the server could not find the requested resource")
         try:
             found = await env.fetch_object(kind, ref.name, namespace, subresource="scale")
         except StatusError as error:
-            return Target(error.message)
+            return ScaleTarget(error.message)
         scale = msgspec.convert(found, Scale)
         text = scale.status.selector
-        if _wrong_selector(text, ()):
-            return Target(scale, custom=custom)
+        if _selector_problem(text, ()):
+            return ScaleTarget(scale, custom=custom)
         selector = parse_labels(text)
         pods: Sequence[Pod] = [
             pod
@@ -429,19 +440,30 @@ class HorizontalPodAutoscalerController:
             if selector.matches(pod.metadata.labels)
         ]
         measured = any(metric.type.endswith("Resource") for metric in hpa.spec.metrics)
-        usage = await _usage(env, namespace, text) if measured else ()
+        usage = await _fetch_pod_metrics(env, namespace, text) if measured else ()
         readings = {
-            at: await read(
-                env, each, namespace, text, _any_kind(env.caches, each.object.described_object)
+            at: await read_metric(
+                env,
+                each,
+                namespace,
+                text,
+                _resolve_target_kind(env.caches, each.object.described_object),
             )
             for at, each in enumerate(hpa.spec.metrics)
         }
-        return Target(
-            scale, pods, usage, _autoscalers_of(env.caches, namespace, pods), custom, readings
+        return ScaleTarget(
+            scale,
+            pods,
+            usage,
+            _autoscalers_selecting(env.caches, namespace, pods),
+            custom,
+            readings,
         )
 
 
-async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[PodMetrics] | str:
+async def _fetch_pod_metrics(
+    env: Environment, namespace: str, selector: str
+) -> Sequence[PodMetrics] | str:
     """Fetch the PodMetrics of the pods that match `selector`; return a message on failure."""
     try:
         found = await env.fetch_objects(POD_METRICS, namespace, labels=selector)
@@ -450,12 +472,12 @@ async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[Po
     return msgspec.convert(found, list[PodMetrics])
 
 
-def _autoscalers_of(caches: Caches, namespace: str, pods: Sequence[Pod]) -> list[str]:
+def _autoscalers_selecting(caches: Caches, namespace: str, pods: Sequence[Pod]) -> list[str]:
     """Return the keys of the autoscalers whose workload selects any of `pods`."""
     found = []
     for hpa in caches[HORIZONTAL_POD_AUTOSCALER].by_index(NAMESPACE_INDEX, namespace):
         ref = hpa.spec.scale_target_ref
-        kind = scaled_kind(ref)
+        kind = builtin_target_kind(ref)
         workload = caches[kind].get(f"{namespace}/{ref.name}") if kind in SCALABLE else None
         if workload is None:
             continue

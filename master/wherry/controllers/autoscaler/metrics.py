@@ -15,27 +15,31 @@ from functools import partial
 
 from wherry.api import Json
 from wherry.controllers.autoscaler.adapters import Reading
-from wherry.controllers.autoscaler.replica_calculator import Proposal, Sample, samples
+from wherry.controllers.autoscaler.replica_calculator import (
+    ReplicaProposal,
+    UsageSample,
+    usage_samples_by_pod,
+)
 from wherry.controllers.autoscaler.views import (
-    Metric,
+    CustomMetricSource,
+    MetricSpec,
     MetricTarget,
-    OtherMetric,
     PodMetrics,
     ResourceMetric,
 )
 from wherry.controllers.views import to_dict
-from wherry.kinds.schema.scalar import quantity
+from wherry.kinds.schema.scalar import canonical_quantity
 
-Propose = Callable[[ResourceMetric, dict[str, Sample]], Proposal | str]
-"""`replica_calculator.propose`, bound to the pods of one workload."""
-ProposeTotal = Callable[[MetricTarget, int], Proposal | str]
-"""`replica_calculator.propose_total`, bound to the pods of one workload."""
-Answer = tuple[Proposal, str, Json]
+Propose = Callable[[ResourceMetric, dict[str, UsageSample]], ReplicaProposal | str]
+"""`replica_calculator.propose_replicas`, bound to the pods of one workload."""
+ProposeTotal = Callable[[MetricTarget, int], ReplicaProposal | str]
+"""`replica_calculator.propose_replicas_for_total`, bound to the pods of one workload."""
+Answer = tuple[ReplicaProposal, str, Json]
 """A proposal, with the metric's name for messages and its entry in `.status.currentMetrics`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class MetricFailure:
     """Why a metric gives no proposal: a reason with its message, and a longer summary."""
 
     reason: str
@@ -44,7 +48,7 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class CombinedProposal:
     """The combined proposal of all metrics.
 
     Attributes:
@@ -57,17 +61,17 @@ class Asked:
     replicas: int | None
     metric: str
     statuses: Sequence[Json]
-    failures: Sequence[Failure]
+    failures: Sequence[MetricFailure]
 
     @property
-    def summary(self) -> str:
+    def failure_summary(self) -> str:
         """Return a message with the number of failed metrics and the first one's error."""
         count = f"{len(self.failures)} invalid out of {len(self.statuses)}"
         return f"invalid metrics ({count}), first error is: {self.failures[0].summary}"
 
 
-def ask(
-    metrics: Sequence[Metric],
+def combine_proposals(
+    metrics: Sequence[MetricSpec],
     usage: Sequence[PodMetrics] | str,
     readings: Mapping[int, Reading],
     propose: Propose,
@@ -75,7 +79,7 @@ def ask(
     *,
     current: int,
     namespace: str,
-) -> Asked:
+) -> CombinedProposal:
     """Compute each metric's proposal, and combine the proposals.
 
     Args:
@@ -91,8 +95,10 @@ def ask(
     statuses: list[Json] = []
     failures = []
     for index, metric in enumerate(metrics):
-        answer = _answer(metric, usage, readings.get(index, ()), propose, propose_total, namespace)
-        if isinstance(answer, Failure):
+        answer = _evaluate_metric(
+            metric, usage, readings.get(index, ()), propose, propose_total, namespace
+        )
+        if isinstance(answer, MetricFailure):
             failures.append(answer)
             statuses.append({"type": ""})
             continue
@@ -101,56 +107,58 @@ def ask(
         if not most or proposal.replicas > most:
             most, name = proposal.replicas, called
     useless = len(failures) == len(metrics) or (failures and most < current)
-    return Asked(None if useless else most, name, statuses, failures)
+    return CombinedProposal(None if useless else most, name, statuses, failures)
 
 
-def _answer(
-    metric: Metric,
+def _evaluate_metric(
+    metric: MetricSpec,
     usage: Sequence[PodMetrics] | str,
     reading: Reading,
     propose: Propose,
     propose_total: ProposeTotal,
     namespace: str,
-) -> Answer | Failure:
+) -> Answer | MetricFailure:
     match metric.type:
         case "Resource":
             of = metric.resource
-            fail = partial(_failure, "FailedGetResourceMetric", f"{of.name} resource metric value")
-            return _resource(metric.type, of, usage, propose, fail)
+            fail = partial(
+                _metric_failure, "FailedGetResourceMetric", f"{of.name} resource metric value"
+            )
+            return _evaluate_resource_metric(metric.type, of, usage, propose, fail)
         case "ContainerResource":
             of = metric.container_resource
             value = f"{of.container} container metric value"
-            fail = partial(_failure, "FailedGetContainerResourceMetric", value)
-            return _resource(metric.type, of, usage, propose, fail)
+            fail = partial(_metric_failure, "FailedGetContainerResourceMetric", value)
+            return _evaluate_resource_metric(metric.type, of, usage, propose, fail)
         case "Pods":
-            return _pods(metric.pods, reading, propose)
+            return _evaluate_pods_metric(metric.pods, reading, propose)
         case "Object":
-            return _object(metric.object, reading, propose_total, namespace)
+            return _evaluate_object_metric(metric.object, reading, propose_total, namespace)
         case _:
-            return _external(metric.external, reading, propose_total, namespace)
+            return _evaluate_external_metric(metric.external, reading, propose_total, namespace)
 
 
-def _failure(reason: str, value: str, why: str, about: str = "") -> Failure:
-    return Failure(reason, why, f"failed to get {value}: {about}{why}")
+def _metric_failure(reason: str, value: str, why: str, about: str = "") -> MetricFailure:
+    return MetricFailure(reason, why, f"failed to get {value}: {about}{why}")
 
 
-def _resource(
+def _evaluate_resource_metric(
     type_: str,
     metric: ResourceMetric,
     usage: Sequence[PodMetrics] | str,
     propose: Propose,
-    fail: Callable[[str], Failure],
-) -> Answer | Failure:
+    fail: Callable[[str], MetricFailure],
+) -> Answer | MetricFailure:
     name, relative = metric.name, metric.target.average_value is None
     if not isinstance(usage, str) and not usage:
         usage = "no metrics returned from resource metrics API"
     if isinstance(usage, str):
-        proposal: Proposal | str = f"unable to get metrics for resource {name}: {usage}"
+        proposal: ReplicaProposal | str = f"unable to get metrics for resource {name}: {usage}"
     else:
-        proposal = propose(metric, samples(metric, usage))
+        proposal = propose(metric, usage_samples_by_pod(metric, usage))
     if isinstance(proposal, str):
         return fail(f"failed to get {name} {'utilization' if relative else 'usage'}: {proposal}")
-    current: Json = {"averageValue": _amount(name, proposal.average)}
+    current: Json = {"averageValue": _format_quantity(name, proposal.average)}
     if proposal.percent is not None:
         current["averageUtilization"] = proposal.percent
     status: Json = {"name": name, "current": current}
@@ -162,69 +170,84 @@ def _resource(
     return proposal, called, {"type": type_, field: status}
 
 
-def _amount(resource: str, thousandths: int) -> str:
+def _format_quantity(resource: str, thousandths: int) -> str:
     """Format `thousandths` of a unit as a quantity; memory gets Ki, Mi, ...
 
     as in metrics-server.
     """
     if resource == "memory":
-        return quantity(f"{Decimal(thousandths) / 1_024_000:f}Ki")
-    return quantity(f"{thousandths}m")
+        return canonical_quantity(f"{Decimal(thousandths) / 1_024_000:f}Ki")
+    return canonical_quantity(f"{thousandths}m")
 
 
-def _pods(metric: OtherMetric, reading: Reading, propose: Propose) -> Answer | Failure:
+def _evaluate_pods_metric(
+    metric: CustomMetricSource, reading: Reading, propose: Propose
+) -> Answer | MetricFailure:
     name = metric.metric.name
     if isinstance(reading, str):
-        proposal: Proposal | str = f"unable to get metric {name}: {reading}"
+        proposal: ReplicaProposal | str = f"unable to get metric {name}: {reading}"
     else:
-        used = {pod: Sample(amount, 0.0, 0.0) for pod, amount in reading}
+        used = {pod: UsageSample(amount, 0.0, 0.0) for pod, amount in reading}
         proposal = propose(ResourceMetric(target=metric.target), used)
     if isinstance(proposal, str):
-        return _failure("FailedGetPodsMetric", "pods metric value", proposal)
-    return proposal, f"pods metric {name}", _status("Pods", metric, proposal)
+        return _metric_failure("FailedGetPodsMetric", "pods metric value", proposal)
+    return proposal, f"pods metric {name}", _metric_status("Pods", metric, proposal)
 
 
-def _object(
-    metric: OtherMetric, reading: Reading, propose: ProposeTotal, namespace: str
-) -> Answer | Failure:
+def _evaluate_object_metric(
+    metric: CustomMetricSource, reading: Reading, propose: ProposeTotal, namespace: str
+) -> Answer | MetricFailure:
     name, of = metric.metric.name, metric.described_object
-    proposal: Proposal | str
+    proposal: ReplicaProposal | str
     if isinstance(reading, str):
         # The order is upstream's, too: its message names the object before it says what is wrong.
         proposal = f"unable to get metric {name}: {of.kind} on {namespace} {of.name}/{reading}"
     else:
         proposal = propose(metric.target, reading[0][1])
     if isinstance(proposal, str):
-        about = f"failed to get {name} object metric: " if metric.target.per_pod else ""
-        return _failure("FailedGetObjectMetric", "object metric value", proposal, about)
-    return proposal, f"{of.kind} metric {name}", _status("Object", metric, proposal)
+        about = f"failed to get {name} object metric: " if metric.target.is_average_value else ""
+        return _metric_failure("FailedGetObjectMetric", "object metric value", proposal, about)
+    return proposal, f"{of.kind} metric {name}", _metric_status("Object", metric, proposal)
 
 
-def _external(
-    metric: OtherMetric, reading: Reading, propose: ProposeTotal, namespace: str
-) -> Answer | Failure:
-    name, selector = metric.metric.name, _as_go_prints(metric.metric.selector)
-    proposal: Proposal | str
+def _evaluate_external_metric(
+    metric: CustomMetricSource, reading: Reading, propose: ProposeTotal, namespace: str
+) -> Answer | MetricFailure:
+    name, selector = metric.metric.name, _format_go_selector(metric.metric.selector)
+    proposal: ReplicaProposal | str
     if isinstance(reading, str):
         proposal = f"unable to get external metric {namespace}/{name}/{selector}: {reading}"
     else:
         proposal = propose(metric.target, sum(amount for _, amount in reading))
     if isinstance(proposal, str):
-        about = f"{name} external metric" if metric.target.per_pod else f"external metric {name}"
+        about = (
+            f"{name} external metric"
+            if metric.target.is_average_value
+            else f"external metric {name}"
+        )
         value = f"{name} external metric value"
-        return _failure("FailedGetExternalMetric", value, proposal, f"failed to get {about}: ")
-    return proposal, f"external metric {name}({selector})", _status("External", metric, proposal)
+        return _metric_failure(
+            "FailedGetExternalMetric", value, proposal, f"failed to get {about}: "
+        )
+    return (
+        proposal,
+        f"external metric {name}({selector})",
+        _metric_status("External", metric, proposal),
+    )
 
 
-def _status(type_: str, metric: OtherMetric, proposal: Proposal) -> Json:
-    field = "averageValue" if metric.target.per_pod else "value"
-    status = {"metric": to_dict(metric.metric), "current": {field: _amount("", proposal.average)}}
+def _metric_status(type_: str, metric: CustomMetricSource, proposal: ReplicaProposal) -> Json:
+    field = "averageValue" if metric.target.is_average_value else "value"
+    status = {
+        "metric": to_dict(metric.metric),
+        "current": {field: _format_quantity("", proposal.average)},
+    }
     if type_ == "Object":
         status["describedObject"] = to_dict(metric.described_object)
     return {"type": type_, type_.lower(): status}
 
 
-def _as_go_prints(selector: Json | None) -> str:
+def _format_go_selector(selector: Json | None) -> str:
     if selector is None:
         return "nil"
     labels = "".join(f"{k}: {v}," for k, v in sorted(selector.get("matchLabels", {}).items()))

@@ -31,14 +31,14 @@ class Recommendation(NamedTuple):
     at: float
 
 
-class Change(NamedTuple):
+class ScaleEvent(NamedTuple):
     """A past scaling: `by` replicas added (negative: removed; None: unknown) at time `at`."""
 
     by: int | None
     at: float
 
 
-class Reason(NamedTuple):
+class ConditionReason(NamedTuple):
     """The `reason` and `message` of an autoscaler's condition."""
 
     reason: str
@@ -46,7 +46,7 @@ class Reason(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Allowed:
+class AllowedReplicas:
     """The replicas that the rules allow.
 
     `able` and `limited` are for the conditions AbleToScale and ScalingLimited; `is_limited` tells
@@ -54,45 +54,47 @@ class Allowed:
     """
 
     replicas: int
-    able: Reason
-    limited: Reason
+    able: ConditionReason
+    limited: ConditionReason
     is_limited: bool
 
 
-_READY: Final = Reason("ReadyForNewScale", "recommended size matches current size")
-_IN_RANGE: Final = Reason("DesiredWithinRange", "the desired count is within the acceptable range")
-_TOO_FEW: Final = Reason(
+_READY: Final = ConditionReason("ReadyForNewScale", "recommended size matches current size")
+_IN_RANGE: Final = ConditionReason(
+    "DesiredWithinRange", "the desired count is within the acceptable range"
+)
+_TOO_FEW: Final = ConditionReason(
     "TooFewReplicas", "the desired replica count is less than the minimum replica count"
 )
-_TOO_MANY: Final = Reason(
+_TOO_MANY: Final = ConditionReason(
     "TooManyReplicas", "the desired replica count is more than the maximum replica count"
 )
-_UP_RATE: Final = Reason(
+_UP_RATE: Final = ConditionReason(
     "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
 )
-_DOWN_RATE: Final = Reason(
+_DOWN_RATE: Final = ConditionReason(
     "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
 )
-_HELD_UP: Final = Reason(
+_HELD_UP: Final = ConditionReason(
     "ScaleDownStabilized",
     "recent recommendations were higher than current one, applying the highest recent recommendation",
 )
-_HELD_DOWN: Final = Reason(
+_HELD_DOWN: Final = ConditionReason(
     "ScaleUpStabilized",
     "recent recommendations were lower than current one, applying the lowest recent recommendation",
 )
 
 
-def allow(
+def apply_scaling_rules(
     spec: AutoscalerSpec,
     asked: int,
     *,
     current: int,
     recent: Sequence[Recommendation],
-    changes: Sequence[Change],
+    changes: Sequence[ScaleEvent],
     window_s: float,
     now: float,
-) -> Allowed:
+) -> AllowedReplicas:
     """Apply stabilization, rate limits, `minReplicas` and `maxReplicas` to the count `asked`.
 
     Args:
@@ -107,16 +109,18 @@ def allow(
     if spec.behavior is None:
         steady = max([asked, *(r.replicas for r in recent if r.at >= now - window_s)])
         able = _READY if steady == asked else _HELD_UP
-        bounded, limited = _bounded(spec, steady, current)
+        bounded, limited = _apply_default_limits(spec, steady, current)
     else:
-        steady = _stabilized(spec.behavior, asked, current, recent, window_s, now)
+        steady = _apply_stabilization(spec.behavior, asked, current, recent, window_s, now)
         held = _HELD_DOWN if asked >= current else _HELD_UP
         able = _READY if steady == asked else held
-        bounded, limited = _rated(spec, spec.behavior, steady, current, changes, now)
-    return Allowed(bounded, able, limited, bounded != steady)
+        bounded, limited = _apply_rate_policies(spec, spec.behavior, steady, current, changes, now)
+    return AllowedReplicas(bounded, able, limited, bounded != steady)
 
 
-def _bounded(spec: AutoscalerSpec, wanted: int, current: int) -> tuple[int, Reason]:
+def _apply_default_limits(
+    spec: AutoscalerSpec, wanted: int, current: int
+) -> tuple[int, ConditionReason]:
     most, why = max(_FACTOR * current, _AT_LEAST), _UP_RATE
     if spec.max_replicas <= most:
         most, why = spec.max_replicas, _TOO_MANY
@@ -125,7 +129,7 @@ def _bounded(spec: AutoscalerSpec, wanted: int, current: int) -> tuple[int, Reas
     return (most, why) if wanted > most else (wanted, _IN_RANGE)
 
 
-def _stabilized(
+def _apply_stabilization(
     behavior: Behavior,
     asked: int,
     current: int,
@@ -142,22 +146,22 @@ def _stabilized(
     return min(max(current, lowest), highest)
 
 
-def _rated(
+def _apply_rate_policies(
     spec: AutoscalerSpec,
     behavior: Behavior,
     wanted: int,
     current: int,
-    changes: Sequence[Change],
+    changes: Sequence[ScaleEvent],
     now: float,
-) -> tuple[int, Reason]:
+) -> tuple[int, ConditionReason]:
     if wanted > current:
-        most, why = _most(behavior, current, changes, now), _UP_RATE
+        most, why = _scale_up_limit(behavior, current, changes, now), _UP_RATE
         if spec.max_replicas <= most:
             most, why = spec.max_replicas, _TOO_MANY
         if wanted > most:
             return most, why
     elif wanted < current:
-        least, why = _least(behavior, current, changes, now), _DOWN_RATE
+        least, why = _scale_down_limit(behavior, current, changes, now), _DOWN_RATE
         if spec.min_replicas >= least:
             least, why = spec.min_replicas, _TOO_FEW
         if wanted < least:
@@ -165,14 +169,16 @@ def _rated(
     return wanted, _IN_RANGE
 
 
-def _most(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
+def _scale_up_limit(
+    behavior: Behavior, current: int, changes: Sequence[ScaleEvent], now: float
+) -> int:
     """Return the most replicas that the `scaleUp` policies allow, at least `current`."""
     rules = behavior.scale_up
     if rules.select_policy == "Disabled" or not rules.policies:
         return current
     limits = []
     for policy in rules.policies:
-        begun = _at_begin(policy, current, changes, now)
+        begun = _replicas_at_period_start(policy, current, changes, now)
         if begun is None:
             limits.append(current)
         elif policy.type == "Pods":
@@ -182,14 +188,16 @@ def _most(behavior: Behavior, current: int, changes: Sequence[Change], now: floa
     return max(current, min(limits) if rules.select_policy == "Min" else max(limits))
 
 
-def _least(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
+def _scale_down_limit(
+    behavior: Behavior, current: int, changes: Sequence[ScaleEvent], now: float
+) -> int:
     """Return the fewest replicas that the `scaleDown` policies allow, at most `current`."""
     rules = behavior.scale_down
     if rules.select_policy == "Disabled" or not rules.policies:
         return current
     limits = []
     for policy in rules.policies:
-        begun = _at_begin(policy, current, changes, now)
+        begun = _replicas_at_period_start(policy, current, changes, now)
         if begun is None:
             limits.append(current)
         elif policy.type == "Pods":
@@ -199,8 +207,8 @@ def _least(behavior: Behavior, current: int, changes: Sequence[Change], now: flo
     return min(current, max(limits) if rules.select_policy == "Min" else min(limits))
 
 
-def _at_begin(
-    policy: ScalingPolicy, current: int, changes: Sequence[Change], now: float
+def _replicas_at_period_start(
+    policy: ScalingPolicy, current: int, changes: Sequence[ScaleEvent], now: float
 ) -> int | None:
     """Return the replicas at the beginning of a policy's period, None if they are not known."""
     begun = current

@@ -27,7 +27,7 @@ class MetricTarget(View, frozen=True):
     value: str | None = None
 
     @property
-    def per_pod(self) -> bool:
+    def is_average_value(self) -> bool:
         """Tell whether the target is `averageValue`, not `value`; with both, `type` decides."""
         return self.value is None or (self.type != "Value" and self.average_value is not None)
 
@@ -47,7 +47,7 @@ class MetricIdentifier(View, frozen=True):
     selector: dict[str, Any] | None = None
 
 
-class OtherMetric(View, frozen=True):
+class CustomMetricSource(View, frozen=True):
     """A metric of type Pods, Object or External."""
 
     metric: MetricIdentifier = MetricIdentifier()
@@ -55,15 +55,15 @@ class OtherMetric(View, frozen=True):
     described_object: TargetRef = TargetRef()
 
 
-class Metric(View, frozen=True):
+class MetricSpec(View, frozen=True):
     """An entry of an autoscaler's `.spec.metrics`; only the field that `type` names is set."""
 
     type: str = ""
     resource: ResourceMetric = ResourceMetric()
     container_resource: ResourceMetric = ResourceMetric()
-    pods: OtherMetric = OtherMetric()
-    object: OtherMetric = OtherMetric()
-    external: OtherMetric = OtherMetric()
+    pods: CustomMetricSource = CustomMetricSource()
+    object: CustomMetricSource = CustomMetricSource()
+    external: CustomMetricSource = CustomMetricSource()
 
 
 class ScalingPolicy(View, frozen=True):
@@ -96,7 +96,7 @@ class AutoscalerSpec(View, frozen=True):
     scale_target_ref: TargetRef = TargetRef()
     min_replicas: int = 1
     max_replicas: int = 0
-    metrics: list[Metric] = []
+    metrics: list[MetricSpec] = []
     behavior: Behavior | None = None
 
 

@@ -19,7 +19,13 @@ from wherry.control.framework import (
     Result,
 )
 from wherry.controllers.certificates.on_demand import CSR_SOURCES
-from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
+from wherry.controllers.certificates.policy import (
+    APPROVED,
+    DENIED,
+    has_condition,
+    judge_node_csr,
+    requesting_node,
+)
 from wherry.controllers.views import SigningRequest
 from wherry.pki.node import KUBELET_SERVING, LOCAL_NAMES, SERVICE_NAMES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host
@@ -43,7 +49,7 @@ async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str
     published = await env.fetch_object(CONFIG_MAP, NAMES_CONFIG_MAP, NAMES_NAMESPACE)
     names = [host for text in published.get("data", {}).values() for host in text.split()]
     is_node = csr.spec.signer_name == SIGNER
-    names += _addresses(env.caches, all_services=is_node)
+    names += _service_addresses(env.caches, all_services=is_node)
     if not is_node:
         names += (*SERVICE_NAMES, *LOCAL_NAMES, "::1")
     return frozenset(map(canonical_host, names))
@@ -51,14 +57,14 @@ async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str
 
 async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
     """Return the name and addresses of the Node that created `csr`; [] if no Node did."""
-    if name := asking_node(csr):
+    if name := requesting_node(csr):
         with suppress(NotFoundError):
             status = (await env.fetch_object(NODE, name, "")).get("status", {})
             return [name, *(each.get("address", "") for each in status.get("addresses", ()))]
     return []
 
 
-def _addresses(caches: Caches, *, all_services: bool) -> set[str]:
+def _service_addresses(caches: Caches, *, all_services: bool) -> set[str]:
     services = caches[SERVICE].values() if all_services else [caches[SERVICE].get(_MASTERS)]
     found = {ip for s in services if s for ip in (s.spec.cluster_ip, *s.spec.cluster_ips)}
     masters = caches[ENDPOINTS].get(_MASTERS)
@@ -67,7 +73,7 @@ def _addresses(caches: Caches, *, all_services: bool) -> set[str]:
     return found
 
 
-def condition(type_: str, reason: str, message: str, now: float) -> Condition:
+def build_csr_condition(type_: str, reason: str, message: str, now: float) -> Condition:
     """Build a CertificateSigningRequest condition with the status "True"."""
     date = format_time(now)
     return Condition(
@@ -80,7 +86,7 @@ def condition(type_: str, reason: str, message: str, now: float) -> Condition:
     )
 
 
-def add_condition(csr: SigningRequest, new: Condition, subresource: str) -> Patch:
+def add_condition_patch(csr: SigningRequest, new: Condition, subresource: str) -> Patch:
     """Return the patch that appends the condition `new` to `csr`, at its resourceVersion."""
     conditions = [to_json(c, updated=True) for c in (*csr.status.conditions, new)]
     return Patch(
@@ -104,10 +110,10 @@ class CSRApprovingController:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Approve or deny the CertificateSigningRequest `key`, if it is for a node and pending."""
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
-        if csr is None or csr.status.certificate or has(csr, APPROVED, DENIED):
+        if csr is None or csr.status.certificate or has_condition(csr, APPROVED, DENIED):
             return NOTHING
-        verdict = judge(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
+        verdict = judge_node_csr(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
         if verdict is None:
             return NOTHING
-        new = condition(verdict.type_, verdict.reason, verdict.message, env.now)
-        return Result([add_condition(csr, new, "approval")])
+        new = build_csr_condition(verdict.type_, verdict.reason, verdict.message, env.now)
+        return Result([add_condition_patch(csr, new, "approval")])

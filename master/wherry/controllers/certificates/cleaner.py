@@ -17,18 +17,18 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import delete
-from wherry.controllers.certificates.policy import DENIED, FAILED, has
+from wherry.controllers.certificates.policy import DENIED, FAILED, has_condition
 from wherry.controllers.views import SigningRequest
 
 SETTLED_S: Final = 3600.0
 PENDING_S: Final = 86_400.0
 
 
-def until(csr: SigningRequest) -> float:
+def deletable_after(csr: SigningRequest) -> float:
     """Return the time, in epoch seconds, after which `csr` may be deleted."""
     began = parse_time(csr.metadata.creation_timestamp or "")
     dates = [parse_time(c.last_update_time) for c in csr.status.conditions if c.last_update_time]
-    if csr.status.certificate or has(csr, DENIED, FAILED):
+    if csr.status.certificate or has_condition(csr, DENIED, FAILED):
         return max([began, *dates]) + SETTLED_S
     return began + PENDING_S
 
@@ -45,7 +45,7 @@ class CSRCleanerController:
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None:
             return NOTHING
-        left_s = until(csr) - env.now
+        left_s = deletable_after(csr) - env.now
         if left_s > 0:
             return Result(again_s=left_s)
         return Result([delete(CERTIFICATE_SIGNING_REQUEST, csr.metadata)])

@@ -15,19 +15,19 @@ from wherry.control.framework import (
     Index,
     Result,
     Source,
-    nobody,
+    no_keys,
     own_key,
 )
 
 CSR_SOURCES = (
     Source(CERTIFICATE_SIGNING_REQUEST, own_key),
-    Source(SERVICE, nobody),
-    Source(ENDPOINTS, nobody),
+    Source(SERVICE, no_keys),
+    Source(ENDPOINTS, no_keys),
 )
 """The kinds that the controllers of certificate requests watch."""
 
 
-class OnDemand:
+class LazyCsrController:
     """A CertificateSigningRequest controller that is imported and built at its first reconcile.
 
     `module` is the name of the module to import, and `make` builds the controller from that module.

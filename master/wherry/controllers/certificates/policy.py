@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.controllers.views import SigningRequest
-from wherry.pki.certificates import NO_EXTRAS, Extras, PublicKey
+from wherry.pki.certificates import NO_EXTRAS, ExtraSubjectNames, PublicKey
 from wherry.pki.node import (
     API_CLIENT,
     BOOTSTRAPPERS,
@@ -42,9 +42,9 @@ from wherry.pki.node import (
     NODE_PREFIX,
     NODES,
     SIGNER,
-    why_no_node_name,
+    why_invalid_node_name,
 )
-from wherry.pki.request import Request, parse_request
+from wherry.pki.request import CertificateRequest, parse_request
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, TRUSTED_USERS, is_reserved
 from wherry.pki.subject import Subject
 
@@ -69,7 +69,7 @@ _REMEDY: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class CsrVerdict:
     """The decision on a CertificateSigningRequest, as a condition of type Approved or Denied."""
 
     type_: str
@@ -78,28 +78,30 @@ class Verdict:
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class CertificateOrder:
     """A certificate to issue, lasting at most `most_s` seconds."""
 
     subject: Subject
     public_key: PublicKey
     most_s: float | None
-    extras: Extras = NO_EXTRAS
+    extras: ExtraSubjectNames = NO_EXTRAS
 
 
-def has(csr: SigningRequest, *types: str) -> bool:
+def has_condition(csr: SigningRequest, *types: str) -> bool:
     """Tell whether the CertificateSigningRequest has a condition of one of `types`."""
     return any(c.type in types for c in csr.status.conditions)
 
 
-def asking_node(csr: SigningRequest) -> str:
+def requesting_node(csr: SigningRequest) -> str:
     """Return the name of the node that has made the request, "" if another user has."""
     spec = csr.spec
     from_node = NODES in spec.groups and spec.username.startswith(NODE_PREFIX)
     return spec.username.removeprefix(NODE_PREFIX) if from_node else ""
 
 
-def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Verdict | None:
+def judge_node_csr(
+    csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
+) -> CsrVerdict | None:
     """Return the verdict on a node's CertificateSigningRequest.
 
     Return None for another signer, or if the requester is neither a node nor a bootstrap token.
@@ -109,23 +111,23 @@ def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
         reserved: Canonical hosts that no node may serve: those of the API servers and of Services.
         own: Name and addresses of the Node that asks, if it is registered.
     """
-    spec, from_node = csr.spec, asking_node(csr)
+    spec, from_node = csr.spec, requesting_node(csr)
     joining = BOOTSTRAPPERS in spec.groups
     if spec.signer_name != SIGNER or not (from_node or joining):
         return None
-    why = why_not(csr, reserved, own)
+    why = why_unsignable(csr, reserved, own)
     if not why and from_node and not joining:
         user = parse_request(spec.request).user
         if user not in (spec.username, *(helper.user for helper in HELPERS.values())):
             why = f"{spec.username} may not request a certificate for {user}"
     if why:
-        return Verdict(DENIED, "NotPermitted", why)
+        return CsrVerdict(DENIED, "NotPermitted", why)
     how = "its own" if from_node and not joining else "a joining"
     message = f"Auto approving certificate of {how} node for {spec.username}"
-    return Verdict(APPROVED, "AutoApproved", message)
+    return CsrVerdict(APPROVED, "AutoApproved", message)
 
 
-def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -> str:
+def why_unsignable(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -> str:
     """Return why a request's signer cannot sign it, regardless of approval; "" if it can."""
     try:
         request = parse_request(csr.spec.request)
@@ -133,28 +135,32 @@ def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -
         return str(error)
     usages = frozenset(csr.spec.usages)
     if csr.spec.signer_name == API_CLIENT:
-        return _client(request) or _usages(usages, _CLIENT_USAGES)
+        return _client_csr_problem(request) or _usages_problem(usages, _CLIENT_USAGES)
     if request.other:
         return f"names {', '.join(request.other)}: only DNS names and IP addresses are possible"
     if csr.spec.signer_name in (KUBELET_CLIENT, KUBELET_SERVING):
-        return _kubelet(request, usages, reserved, serves=csr.spec.signer_name == KUBELET_SERVING)
+        return _kubelet_csr_problem(
+            request, usages, reserved, serves=csr.spec.signer_name == KUBELET_SERVING
+        )
     if request.user.startswith(NODE_PREFIX):
-        return _node(request, reserved, own) or _usages(usages, _NODE_USAGES)
+        return _node_csr_problem(request, reserved, own) or _usages_problem(usages, _NODE_USAGES)
     for helper in HELPERS.values():
         if request.user == helper.user:
-            return _helper(request, helper) or _usages(usages, _CLIENT_USAGES)
+            return _helper_csr_problem(request, helper) or _usages_problem(usages, _CLIENT_USAGES)
     return f"{request.user or 'its subject'!r} is neither a node nor a node component"
 
 
-def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Order | str:
+def certificate_to_issue(
+    csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
+) -> CertificateOrder | str:
     """Return the certificate to issue for an approved request, or the reason for a refusal."""
-    why = why_not(csr, reserved, own)
+    why = why_unsignable(csr, reserved, own)
     if why:
         return why
     request = parse_request(csr.spec.request)
-    hosts, extras = _hosts(request), request.extras
+    hosts, extras = _requested_hosts(request), request.extras
     if csr.spec.signer_name == SIGNER:  # nobody has looked at the request
-        hosts, extras = tuple(h for h in hosts if not _is_taken(h, reserved)), NO_EXTRAS
+        hosts, extras = tuple(h for h in hosts if not _is_reserved_host(h, reserved)), NO_EXTRAS
     subject = Subject(
         request.user,
         request.groups,
@@ -162,7 +168,7 @@ def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
         server="server auth" in csr.spec.usages,
         client="client auth" in csr.spec.usages,
     )
-    return Order(subject, request.public_key, csr.spec.expiration_seconds, extras)
+    return CertificateOrder(subject, request.public_key, csr.spec.expiration_seconds, extras)
 
 
 def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float:
@@ -177,11 +183,11 @@ def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float
     return min(asked_s, ca_left_s)
 
 
-def _hosts(request: Request) -> tuple[str, ...]:
+def _requested_hosts(request: CertificateRequest) -> tuple[str, ...]:
     return tuple(host for host in (*request.dns, *request.ips) if host not in _EMPTY_NAMES)
 
 
-def _client(request: Request) -> str:
+def _client_csr_problem(request: CertificateRequest) -> str:
     if not request.user:
         return "the subject must have exactly one common name"
     if request.user in TRUSTED_USERS:
@@ -189,74 +195,84 @@ def _client(request: Request) -> str:
     return f"the group {MASTERS} is not allowed" if MASTERS in request.groups else ""
 
 
-def _kubelet(
-    request: Request, usages: frozenset[str], reserved: frozenset[str], *, serves: bool
+def _kubelet_csr_problem(
+    request: CertificateRequest, usages: frozenset[str], reserved: frozenset[str], *, serves: bool
 ) -> str:
     if request.groups != (NODES,):
         return f"subject organization is not {NODES}"
     if not request.user.startswith(NODE_PREFIX):
         return f"subject common name does not begin with {NODE_PREFIX}"
     if serves:
-        return _serving_hosts(request, reserved) or _usages(usages, _SERVER_USAGES, "server auth")
+        return _serving_hosts_problem(request, reserved) or _usages_problem(
+            usages, _SERVER_USAGES, "server auth"
+        )
     if request.dns or request.ips:
         return "DNS and IP subjectAltNames are not allowed"
-    return _usages(usages, _CLIENT_USAGES)
+    return _usages_problem(usages, _CLIENT_USAGES)
 
 
-def _serving_hosts(request: Request, reserved: frozenset[str]) -> str:
-    hosts = _hosts(request)
+def _serving_hosts_problem(request: CertificateRequest, reserved: frozenset[str]) -> str:
+    hosts = _requested_hosts(request)
     if not hosts:
         return "DNS or IP subjectAltName is required"
     if invalid := [repr(name) for name in request.dns if not _DNS_NAME.fullmatch(name)]:
-        return f"invalid DNS names: {_list(invalid)}"
-    if nobodys := [ip for ip in request.ips if _is_nobodys(ip)]:
-        return f"no server has the address {_list(nobodys)}: remove it from the request"
+        return f"invalid DNS names: {_join_or_none(invalid)}"
+    if nobodys := [ip for ip in request.ips if _is_unspecified_or_multicast(ip)]:
+        return f"no server has the address {_join_or_none(nobodys)}: remove it from the request"
     if taken := [host for host in hosts if is_reserved(host, reserved)]:
-        return f"clients expect an API server at {_list(taken)}: remove that from the request"
+        return (
+            f"clients expect an API server at {_join_or_none(taken)}: remove that from the request"
+        )
     return ""
 
 
-def _node(request: Request, reserved: frozenset[str], own: Sequence[str]) -> str:
+def _node_csr_problem(
+    request: CertificateRequest, reserved: frozenset[str], own: Sequence[str]
+) -> str:
     name = request.user.removeprefix(NODE_PREFIX)
-    if why := why_no_node_name(name):
+    if why := why_invalid_node_name(name):
         return why
     if request.groups != (NODES,):
-        return f"a node's organization is {NODES}, not {_list(request.groups)}"
+        return f"a node's organization is {NODES}, not {_join_or_none(request.groups)}"
     foreign = [n for n in request.dns if n not in (name, *LOCAL_NAMES)]
     if foreign:
-        return f"node {name!r} may not serve as {_list(foreign)}"
-    if nobodys := [ip for ip in request.ips if _is_nobodys(ip)]:
-        return f"node {name!r} may not serve at {_list(nobodys)}: it is not a node's address"
+        return f"node {name!r} may not serve as {_join_or_none(foreign)}"
+    if nobodys := [ip for ip in request.ips if _is_unspecified_or_multicast(ip)]:
+        return (
+            f"node {name!r} may not serve at {_join_or_none(nobodys)}: it is not a node's address"
+        )
     taken = [
         host
         for host in (*request.dns, *request.ips)
-        if _is_taken(host, reserved) and host not in (*LOCAL_NAMES, *own)
+        if _is_reserved_host(host, reserved) and host not in (*LOCAL_NAMES, *own)
     ]
-    return f"node {name!r} may not serve at {_list(taken)}: {_REMEDY}" if taken else ""
+    return f"node {name!r} may not serve at {_join_or_none(taken)}: {_REMEDY}" if taken else ""
 
 
-def _is_taken(host: str, reserved: frozenset[str]) -> bool:
+def _is_reserved_host(host: str, reserved: frozenset[str]) -> bool:
     return is_reserved(host, reserved) or host.endswith(_OF_SERVICES)
 
 
-def _is_nobodys(ip: str) -> bool:
+def _is_unspecified_or_multicast(ip: str) -> bool:
     address = ipaddress.ip_address(ip)
     return address.is_unspecified or address.is_multicast
 
 
-def _helper(request: Request, helper: Subject) -> str:
+def _helper_csr_problem(request: CertificateRequest, helper: Subject) -> str:
     if request.groups != helper.groups:
-        return f"the organization of {helper.user} is {_list(helper.groups)}, not {_list(request.groups)}"
+        return f"the organization of {helper.user} is {_join_or_none(helper.groups)}, not {_join_or_none(request.groups)}"
     if request.dns or request.ips:
         return f"{helper.user} is only a client: DNS names and IP addresses are not allowed"
     return ""
 
 
-def _usages(usages: frozenset[str], allowed: frozenset[str], required: str = "client auth") -> str:
+def _usages_problem(
+    usages: frozenset[str], allowed: frozenset[str], required: str = "client auth"
+) -> str:
     if surplus := usages - allowed:
-        return f"usages {_list(sorted(surplus))} are not allowed here"
+        return f"usages {_join_or_none(sorted(surplus))} are not allowed here"
     return "" if required in usages else f"usages must include {required!r}"
 
 
-def _list(words: Sequence[str]) -> str:
+def _join_or_none(words: Sequence[str]) -> str:
     return ", ".join(words) or "none"

@@ -17,8 +17,8 @@ from wherry.control.framework import (
     Result,
 )
 from wherry.controllers.certificates.approving import (
-    add_condition,
-    condition,
+    add_condition_patch,
+    build_csr_condition,
     own_hosts,
     reserved_hosts,
 )
@@ -27,11 +27,11 @@ from wherry.controllers.certificates.policy import (
     APPROVED,
     DENIED,
     FAILED,
-    Order,
-    asking_node,
-    has,
+    CertificateOrder,
+    certificate_to_issue,
+    has_condition,
     lifetime_s,
-    order,
+    requesting_node,
 )
 from wherry.controllers.views import SigningRequest
 from wherry.pki.certificates import sign
@@ -41,7 +41,7 @@ from wherry.pki.node import (
     KUBELET_SERVING,
     NODE_PREFIX,
     SIGNER,
-    why_no_node_name,
+    why_invalid_node_name,
 )
 from wherry.pki.request import validity
 from wherry.pki.subject import KeyPair
@@ -76,24 +76,34 @@ class CSRSigningController:
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None or not env.current or csr.spec.signer_name not in _SIGNERS:
             return NOTHING
-        if not has(csr, APPROVED) or has(csr, DENIED, FAILED) or csr.status.certificate:
+        if (
+            not has_condition(csr, APPROVED)
+            or has_condition(csr, DENIED, FAILED)
+            or csr.status.certificate
+        ):
             return NOTHING
-        wanted = order(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
+        wanted = certificate_to_issue(
+            csr, await reserved_hosts(csr, env), await own_hosts(csr, env)
+        )
         left_s = self._ca_until_s - env.now
         if isinstance(wanted, str):
-            return self._failed(csr, "SignerValidationFailure", wanted, env.now)
+            return self._failed_condition_result(csr, "SignerValidationFailure", wanted, env.now)
         if node := await _impersonated_node(csr, wanted, env):
             why = f"only node {node} may ask for its serving certificate: use another common name"
-            return self._failed(csr, "SignerValidationFailure", why, env.now)
+            return self._failed_condition_result(csr, "SignerValidationFailure", why, env.now)
         if left_s <= 0:
             why = "the cluster's CA has expired"
-            return self._failed(csr, "AuthorityExpired", why, env.now)
+            return self._failed_condition_result(csr, "AuthorityExpired", why, env.now)
         try:
-            return Result([self._signed(csr, wanted, left_s, env.now)])
+            return Result([self._issue_certificate_patch(csr, wanted, left_s, env.now)])
         except (TypeError, ValueError) as error:  # another attempt would fail alike
-            return self._failed(csr, "SigningFailure", f"cannot sign: {error}", env.now)
+            return self._failed_condition_result(
+                csr, "SigningFailure", f"cannot sign: {error}", env.now
+            )
 
-    def _signed(self, csr: SigningRequest, wanted: Order, left_s: float, now: float) -> Patch:
+    def _issue_certificate_patch(
+        self, csr: SigningRequest, wanted: CertificateOrder, left_s: float, now: float
+    ) -> Patch:
         seconds = lifetime_s(wanted.most_s, self._most_s, left_s)
         certificate = sign(
             self._ca,
@@ -114,16 +124,22 @@ class CSRSigningController:
             revision=csr.metadata.resource_version,
         )
 
-    def _failed(self, csr: SigningRequest, reason: str, why: str, now: float) -> Result:
-        return Result([add_condition(csr, condition(FAILED, reason, why, now), "status")])
+    def _failed_condition_result(
+        self, csr: SigningRequest, reason: str, why: str, now: float
+    ) -> Result:
+        return Result(
+            [add_condition_patch(csr, build_csr_condition(FAILED, reason, why, now), "status")]
+        )
 
 
-async def _impersonated_node(csr: SigningRequest, wanted: Order, env: Environment) -> str:
+async def _impersonated_node(
+    csr: SigningRequest, wanted: CertificateOrder, env: Environment
+) -> str:
     """Return the registered Node for whose serving certificate another user asks, or "".
 
     The API server knows an agent by its common name alone, because a node's address may change.
     """
     name = wanted.subject.user.removeprefix(NODE_PREFIX)
-    if csr.spec.signer_name != KUBELET_SERVING or name == asking_node(csr):
+    if csr.spec.signer_name != KUBELET_SERVING or name == requesting_node(csr):
         return ""
-    return name if not why_no_node_name(name) and await env.fetch(NODE, name) else ""
+    return name if not why_invalid_node_name(name) and await env.fetch(NODE, name) else ""

@@ -32,15 +32,20 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Environment,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     own_key,
     reference,
 )
-from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
-from wherry.controllers.live import confirmed
+from wherry.controllers.daemon_set.pod import (
+    NodeFit,
+    build_daemon_pod,
+    compile_node_fit,
+    target_node,
+)
+from wherry.controllers.live import confirm_before_delete
 from wherry.controllers.views import (
     ControllerRevision,
     DaemonSet,
@@ -49,20 +54,20 @@ from wherry.controllers.views import (
 )
 from wherry.controllers.workload.availability import (
     ROLLING_UPDATE,
-    Bounds,
+    RollingUpdateBounds,
     count_available,
-    resolve,
+    resolve_int_or_percent,
 )
 from wherry.controllers.workload.dependents import INDICES, dependents_of
 from wherry.controllers.workload.history import (
     POD_REVISION,
-    History,
-    read,
-    record,
+    RevisionHistory,
+    ensure_current_revision,
+    prune_old_revisions,
     revision_name,
-    surplus,
+    split_revisions,
 )
-from wherry.controllers.workload.ownership import claimant_keys
+from wherry.controllers.workload.ownership import owner_or_adopter_keys
 
 BURST: Final = 250
 """Most pods created, and most deleted, in one pass."""
@@ -73,34 +78,34 @@ _COALESCE_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class _Cluster:
+class _DaemonSetSnapshot:
     """A snapshot of one DaemonSet with all nodes and its pods, grouped by node, oldest first."""
 
     ds: DaemonSet
-    nodes: Sequence[tuple[str, Fit]]
+    nodes: Sequence[tuple[str, NodeFit]]
     pods: Mapping[str, Sequence[Pod]]
-    bounds: Bounds
+    bounds: RollingUpdateBounds
     available: frozenset[str]
     hashes: frozenset[str]
 
     def is_available(self, pod: Pod) -> bool:
         return pod.metadata.uid in self.available
 
-    def is_new(self, pod: Pod) -> bool:
+    def has_current_template(self, pod: Pod) -> bool:
         """Tell whether the pod was made from the present template."""
         return pod.metadata.labels.get(POD_REVISION) in self.hashes
 
-    def alive(self, node: str) -> list[Pod]:
+    def non_terminating_pods(self, node: str) -> list[Pod]:
         return [pod for pod in self.pods.get(node, ()) if not pod.metadata.deleting]
 
     @property
-    def surges(self) -> bool:
+    def allows_surge(self) -> bool:
         """Tell whether `maxSurge` lets a node run an old and a new pod during an update."""
         return self.bounds.max_surge > 0
 
 
 @dataclass(slots=True)
-class _Plan:
+class _DaemonSetPlan:
     """The plan of a DaemonSet pass: nodes that get a pod, pods to delete, Events, a delay."""
 
     create: list[str] = field(default_factory=list)
@@ -108,7 +113,7 @@ class _Plan:
     told: list[Action] = field(default_factory=list)
     again_s: float | None = None
 
-    def wait(self, wait_s: float) -> None:
+    def requeue_after(self, wait_s: float) -> None:
         self.again_s = wait_s if self.again_s is None else min(self.again_s, wait_s)
 
 
@@ -143,16 +148,16 @@ def reconcile(
     """
     if ds.metadata.deleting:  # its revisions may be gone: every pod would look outdated
         return NOTHING
-    history = read(ds.spec.template, revisions)
-    cluster, again_s = _look(ds, pods, nodes, history, now)
-    status = _status(cluster, current=current)
+    history = split_revisions(ds.spec.template, revisions)
+    cluster, again_s = _take_snapshot(ds, pods, nodes, history, now)
+    status = _compute_status(cluster, current=current)
     if current and history.current is None and name_taken:
         status = replace(status, collision_count=(status.collision_count or 0) + 1)
-        return Result([_set_status(ds, status)])
-    actions: list[Action] = [_set_status(ds, status)] if status != ds.status else []
+        return Result([_status_patch(ds, status)])
+    actions: list[Action] = [_status_patch(ds, status)] if status != ds.status else []
     if not current:
         return Result(actions, again_s)
-    step = record(
+    step = ensure_current_revision(
         DAEMON_SET,
         ds.metadata,
         ds.spec.template,
@@ -162,71 +167,75 @@ def reconcile(
     )
     if step is not None or history.current is None:
         return Result([*actions, *([step] if step is not None else [])])
-    plan = _settle(cluster, wait_s)
+    plan = _plan_one_pod_per_node(cluster, wait_s)
     if again_s is not None:
-        plan.wait(again_s)
+        plan.requeue_after(again_s)
     if not plan.create and not plan.delete and ds.spec.update_strategy.type == ROLLING_UPDATE:
-        _roll(cluster, plan)
+        _plan_rolling_update(cluster, plan)
     actions += plan.told
-    actions += _perform(ds, plan, hash_of(history.current))
+    actions += _plan_to_actions(ds, plan, revision_hash_label(history.current))
     used = {pod.metadata.labels.get(POD_REVISION) for pod in pods}
-    in_use = [r.metadata.name for r in history.old if hash_of(r) in used]
+    in_use = [r.metadata.name for r in history.old if revision_hash_label(r) in used]
     # Unlike a StatefulSet's, the old revisions that pods still use count towards the limit.
-    actions += surplus(history, in_use, max(0, ds.spec.revision_history_limit - len(in_use)))
+    actions += prune_old_revisions(
+        history, in_use, max(0, ds.spec.revision_history_limit - len(in_use))
+    )
     return Result(actions, plan.again_s)
 
 
-def hash_of(revision: ControllerRevision) -> str:
+def revision_hash_label(revision: ControllerRevision) -> str:
     """Return a revision's value of the pod label `controller-revision-hash`."""
     return revision.metadata.labels.get(POD_REVISION, revision.metadata.name)
 
 
-def _look(
-    ds: DaemonSet, pods: Sequence[Pod], nodes: Iterable[Node], history: History, now: float
-) -> tuple[_Cluster, float | None]:
+def _take_snapshot(
+    ds: DaemonSet, pods: Sequence[Pod], nodes: Iterable[Node], history: RevisionHistory, now: float
+) -> tuple[_DaemonSetSnapshot, float | None]:
     """Return the DaemonSet's snapshot, and the seconds until another pod is available, or None."""
     by_node: defaultdict[str, list[Pod]] = defaultdict(list)
-    for pod in sorted(pods, key=_by_age):
+    for pod in sorted(pods, key=_pod_sort_key):
         if not (pod.finished and pod.metadata.deleting):  # a finalizer may keep it for long
             by_node[target_node(pod)].append(pod)
     by_node.pop("", None)
     counted = {p.metadata.uid: count_available((p,), ds.spec.min_ready_seconds, now) for p in pods}
-    fits = fitting(ds.spec.template)
+    fits = compile_node_fit(ds.spec.template)
     places = [(node.metadata.name, fits(node)) for node in nodes]
-    cluster = _Cluster(
+    cluster = _DaemonSetSnapshot(
         ds,
         sorted(places, key=lambda place: place[0]),
         by_node,
-        _bounds(ds, sum(fit.wanted for _, fit in places)),
+        _rolling_update_bounds(ds, sum(fit.wanted for _, fit in places)),
         frozenset(uid for uid, (available, _) in counted.items() if available),
-        frozenset(hash_of(revision) for revision in history.same),
+        frozenset(revision_hash_label(revision) for revision in history.same),
     )
     return cluster, min((s for _, s in counted.values() if s is not None), default=None)
 
 
-def _bounds(ds: DaemonSet, wanted: int) -> Bounds:
+def _rolling_update_bounds(ds: DaemonSet, wanted: int) -> RollingUpdateBounds:
     """Return `maxSurge` and `maxUnavailable` as pod counts for `wanted` nodes, rounded up."""
     strategy = ds.spec.update_strategy
     if strategy.type != ROLLING_UPDATE:
-        return Bounds(0, 0)
+        return RollingUpdateBounds(0, 0)
     rolling = strategy.rolling_update or SetRollingUpdate()
-    surge = resolve(rolling.max_surge, wanted, up=True)
-    unavailable = resolve(rolling.max_unavailable, wanted, up=True)
-    return Bounds(surge, unavailable if surge or unavailable else 1)
+    surge = resolve_int_or_percent(rolling.max_surge, wanted, up=True)
+    unavailable = resolve_int_or_percent(rolling.max_unavailable, wanted, up=True)
+    return RollingUpdateBounds(surge, unavailable if surge or unavailable else 1)
 
 
-def _by_age(pod: Pod) -> tuple[bool, str, str]:
+def _pod_sort_key(pod: Pod) -> tuple[bool, str, str]:
     """Return a sort key that puts pods bound to a node first, and among them the oldest."""
     meta = pod.metadata
     return not pod.spec.node_name, meta.creation_timestamp or "", meta.name
 
 
-def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
+def _plan_one_pod_per_node(
+    cluster: _DaemonSetSnapshot, wait_s: Callable[[str], float]
+) -> _DaemonSetPlan:
     """Plan the creations and deletions that leave one pod on each eligible node, none elsewhere."""
-    plan = _Plan()
+    plan = _DaemonSetPlan()
     for node, fit in cluster.nodes:
-        alive = cluster.alive(node)
-        if fit.wanted and not (alive if cluster.surges else cluster.pods.get(node)):
+        alive = cluster.non_terminating_pods(node)
+        if fit.wanted and not (alive if cluster.allows_surge else cluster.pods.get(node)):
             plan.create.append(node)
         elif not fit.may_stay:
             plan.delete += alive
@@ -234,7 +243,7 @@ def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
             running = [pod for pod in alive if not pod.finished]
             for pod in alive:
                 if pod.finished:
-                    _replace_ended(cluster, node, pod, plan, wait_s(node))
+                    _replace_finished_pod(cluster, node, pod, plan, wait_s(node))
             plan.delete += _surplus_on_node(cluster, running)
     there = {node for node, _ in cluster.nodes}
     for node, pods in cluster.pods.items():
@@ -243,7 +252,9 @@ def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
     return plan
 
 
-def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: float) -> None:
+def _replace_finished_pod(
+    cluster: _DaemonSetSnapshot, node: str, pod: Pod, plan: _DaemonSetPlan, wait_s: float
+) -> None:
     """Add the deletion of a finished `pod` to `plan`; a Failed pod first waits out `wait_s`."""
     meta = pod.metadata
     ref = reference(DAEMON_SET, cluster.ds.metadata)
@@ -251,7 +262,7 @@ def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: 
         text = f"Found succeeded daemon pod {meta.key} on node {node}, will try to delete it"
         plan.told.append(Emit(ref, "Normal", "SucceededDaemonPod", text))
     elif wait_s > 0:
-        plan.wait(wait_s)
+        plan.requeue_after(wait_s)
         return
     else:
         text = f"Found failed daemon pod {meta.key} on node {node}, will try to kill it"
@@ -259,34 +270,38 @@ def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: 
     plan.delete.append(pod)
 
 
-def _surplus_on_node(cluster: _Cluster, running: Sequence[Pod]) -> Sequence[Pod]:
+def _surplus_on_node(cluster: _DaemonSetSnapshot, running: Sequence[Pod]) -> Sequence[Pod]:
     """Return the pods to delete among `running`, the unfinished daemon pods of one node.
 
     With `maxSurge`, an old and a new pod may coexist until the new pod is available or the old pod
     is no longer ready.
     """
-    if not cluster.surges:
+    if not cluster.allows_surge:
         return running[1:]
-    new = [pod for pod in running if cluster.is_new(pod)]
-    old = [pod for pod in running if not cluster.is_new(pod)]
+    new = [pod for pod in running if cluster.has_current_template(pod)]
+    old = [pod for pod in running if not cluster.has_current_template(pod)]
     replaced = new and old and (not old[0].ready or cluster.is_available(new[0]))
     return [*new[1:], *(old if replaced else old[1:])]
 
 
-def _roll(cluster: _Cluster, plan: _Plan) -> None:
+def _plan_rolling_update(cluster: _DaemonSetSnapshot, plan: _DaemonSetPlan) -> None:
     """Add the next step of a DaemonSet's rolling update to `plan`.
 
     Only nodes that should run a pod are counted and updated. An unreachable node is not among them:
     it does not use up `maxUnavailable`, and its pod is replaced when the node is back.
     """
-    pairs = [(node, cluster.alive(node)) for node, fit in cluster.nodes if fit.wanted]
+    pairs = [
+        (node, cluster.non_terminating_pods(node)) for node, fit in cluster.nodes if fit.wanted
+    ]
     old = [
-        (node, pods[0]) for node, pods in pairs if len(pods) == 1 and not cluster.is_new(pods[0])
+        (node, pods[0])
+        for node, pods in pairs
+        if len(pods) == 1 and not cluster.has_current_template(pods[0])
     ]
     broken = [(node, pod) for node, pod in old if not cluster.is_available(pod)]
     working = [(node, pod) for node, pod in old if cluster.is_available(pod)]
     bounds = cluster.bounds
-    if cluster.surges:
+    if cluster.allows_surge:
         surging = sum(len(pods) > 1 for _, pods in pairs)
         plan.create += [node for node, _ in broken]
         plan.create += [node for node, _ in working[: max(0, bounds.max_surge - surging)]]
@@ -296,14 +311,14 @@ def _roll(cluster: _Cluster, plan: _Plan) -> None:
     plan.delete += [pod for _, pod in working[: max(0, bounds.max_unavailable - unavailable)]]
 
 
-def _perform(ds: DaemonSet, plan: _Plan, revision_hash: str) -> list[Action]:
+def _plan_to_actions(ds: DaemonSet, plan: _DaemonSetPlan, revision_hash: str) -> list[Action]:
     ref, namespace = reference(DAEMON_SET, ds.metadata), ds.metadata.namespace
-    created = Telling(
+    created = OutcomeEvents(
         ref,
         success=("SuccessfulCreate", "Created pod: {name}"),
         failure=("FailedCreate", "Error creating: {error}"),
     )
-    deleted = Telling(
+    deleted = OutcomeEvents(
         ref,
         success=("SuccessfulDelete", "Deleted pod: {name}"),
         failure=("FailedDelete", "Error deleting: {error}"),
@@ -314,13 +329,13 @@ def _perform(ds: DaemonSet, plan: _Plan, revision_hash: str) -> list[Action]:
             for pod in plan.delete[:BURST]
         ),
         *(
-            Create(POD, namespace, daemon_pod(ds, node, revision_hash), telling=created)
+            Create(POD, namespace, build_daemon_pod(ds, node, revision_hash), telling=created)
             for node in plan.create[:BURST]
         ),
     ]
 
 
-def _status(cluster: _Cluster, *, current: bool) -> DaemonSetStatus:
+def _compute_status(cluster: _DaemonSetSnapshot, *, current: bool) -> DaemonSetStatus:
     """Compute the DaemonSet's status; `observedGeneration` advances only if `current` is true.
 
     `current` is false while the cache lacks the controller's earlier writes.
@@ -337,14 +352,14 @@ def _status(cluster: _Cluster, *, current: bool) -> DaemonSetStatus:
             not fit.wanted and bool(cluster.pods.get(node)) for node, fit in cluster.nodes
         ),
         number_ready=sum(pod.ready for pod in first),
-        updated_number_scheduled=sum(map(cluster.is_new, first)),
+        updated_number_scheduled=sum(map(cluster.has_current_template, first)),
         number_available=available,
         number_unavailable=len(wanted) - available,
         collision_count=was.collision_count,
     )
 
 
-def _set_status(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
+def _status_patch(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
     """Return the DaemonSet's status patch, omitting the zero counters that upstream omits."""
     body: Json = {
         "observedGeneration": status.observed_generation or None,
@@ -363,7 +378,7 @@ def _set_status(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
     )
 
 
-class Backoff:
+class FailedPodBackoff:
     """The delay before a node's failed daemon pod is replaced: 0 s, 1 s, 2 s, ... up to 15 minutes.
 
     The delay is reset after 30 minutes without a failure on the node, and when the controller
@@ -373,12 +388,12 @@ class Backoff:
     def __init__(self) -> None:
         self._waits: dict[tuple[str, str], tuple[float, float]] = {}  # key -> (since, wait)
 
-    def wait_s(self, key: tuple[str, str], now: float) -> float:
+    def remaining_s(self, key: tuple[str, str], now: float) -> float:
         """Return the seconds of back-off left for `key` (DaemonSet, node); 0 or less if none."""
         since, wait = self._waits.get(key, (now, 0.0))
         return since + wait - now
 
-    def replaced(self, key: tuple[str, str], now: float) -> None:
+    def record_replacement(self, key: tuple[str, str], now: float) -> None:
         """Double the back-off of `key` (DaemonSet, node), whose failed pod is replaced `now`."""
         self._waits = {
             k: (since, wait)
@@ -395,12 +410,12 @@ class DaemonSetController:
     name = "daemonset-controller"
 
     def __init__(self) -> None:
-        self._backoff = Backoff()
+        self._backoff = FailedPodBackoff()
         self.sources = (
             Source(DAEMON_SET, own_key),
             Source(NODE, _node_keys, _COALESCE_S),
-            Source(POD, claimant_keys(DAEMON_SET), _COALESCE_S),
-            Source(CONTROLLER_REVISION, claimant_keys(DAEMON_SET)),
+            Source(POD, owner_or_adopter_keys(DAEMON_SET), _COALESCE_S),
+            Source(CONTROLLER_REVISION, owner_or_adopter_keys(DAEMON_SET)),
         )
         self.indices = INDICES
 
@@ -424,13 +439,13 @@ class DaemonSetController:
             now=env.now,
             current=env.current,
             name_taken=taken is not None,
-            wait_s=lambda node: self._backoff.wait_s((scope, node), env.now),
+            wait_s=lambda node: self._backoff.remaining_s((scope, node), env.now),
         )
-        result = await confirmed(result, env, DAEMON_SET, ds.metadata)
+        result = await confirm_before_delete(result, env, DAEMON_SET, ds.metadata)
         gone = {action.uid for action in result.actions if isinstance(action, Delete)}
         for pod in pods:
             if pod.status.phase == "Failed" and pod.metadata.uid in gone:
-                self._backoff.replaced((scope, target_node(pod)), env.now)
+                self._backoff.record_replacement((scope, target_node(pod)), env.now)
         return result
 
 

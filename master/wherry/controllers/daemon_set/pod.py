@@ -38,7 +38,7 @@ _TOLERATED: Final = (
 _TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
-def tolerations(spec: Mapping[str, Any]) -> list[Json]:
+def daemon_tolerations(spec: Mapping[str, Any]) -> list[Json]:
     """Return the tolerations of the pod `spec`, plus the standard tolerations of daemon pods.
 
     A standard toleration replaces the template's with the same key and effect, because
@@ -53,7 +53,7 @@ def tolerations(spec: Mapping[str, Any]) -> list[Json]:
     ]
 
 
-def daemon_pod(ds: DaemonSet, node: str, revision_hash: str) -> Json:
+def build_daemon_pod(ds: DaemonSet, node: str, revision_hash: str) -> Json:
     """Build the DaemonSet's pod for one node."""
     spec: Mapping[str, Any] = ds.spec.template.get("spec") or {}
     affinity = spec.get("affinity") or {}
@@ -64,7 +64,10 @@ def daemon_pod(ds: DaemonSet, node: str, revision_hash: str) -> Json:
         ds.metadata,
         ds.spec.template,
         labels={POD_REVISION: revision_hash},
-        spec={"affinity": {**affinity, "nodeAffinity": on_node}, "tolerations": tolerations(spec)},
+        spec={
+            "affinity": {**affinity, "nodeAffinity": on_node},
+            "tolerations": daemon_tolerations(spec),
+        },
     )
 
 
@@ -82,40 +85,40 @@ def target_node(pod: Pod) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Fit:
+class NodeFit:
     """Whether a node should get a DaemonSet's pod, and whether an existing pod may stay there."""
 
     wanted: bool
     may_stay: bool
 
 
-def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
-    """Compile a DaemonSet's pod template into a function that returns a node's `Fit`.
+def compile_node_fit(template: Mapping[str, Any]) -> Callable[[Node], NodeFit]:
+    """Compile a DaemonSet's pod template into a function that returns a node's `NodeFit`.
 
     An untolerated NoSchedule taint only keeps new pods away; an untolerated NoExecute taint also
     removes running pods.
     """
     raw = template.get("spec") or {}
-    spec = msgspec.convert({**raw, "tolerations": tolerations(raw)}, PodSpec)
+    spec = msgspec.convert({**raw, "tolerations": daemon_tolerations(raw)}, PodSpec)
     labels = spec.node_selector.items()
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
     terms = None if required is None else [t.compiled() for t in required.node_selector_terms]
 
-    def fits(node: Node) -> Fit:
+    def node_fit(node: Node) -> NodeFit:
         meta = node.metadata
         if spec.node_name not in ("", meta.name) or not labels <= meta.labels.items():
-            return Fit(wanted=False, may_stay=False)
+            return NodeFit(wanted=False, may_stay=False)
         if terms is not None and not any(matches(node.metadata) for matches in terms):
-            return Fit(wanted=False, may_stay=False)
-        effects = {t.effect for t in node.spec.taints if not _tolerated(spec.tolerations, t)}
-        return Fit(
+            return NodeFit(wanted=False, may_stay=False)
+        effects = {t.effect for t in node.spec.taints if not _is_tolerated(spec.tolerations, t)}
+        return NodeFit(
             wanted=effects.isdisjoint(("NoSchedule", "NoExecute")),
             may_stay="NoExecute" not in effects,
         )
 
-    return fits
+    return node_fit
 
 
-def _tolerated(own: Sequence[Toleration], taint: Taint) -> bool:
+def _is_tolerated(own: Sequence[Toleration], taint: Taint) -> bool:
     return any(toleration.tolerates(taint) for toleration in own)

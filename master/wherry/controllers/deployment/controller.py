@@ -28,10 +28,10 @@ from wherry.control.framework import (
     Create,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     controller_keys,
     controller_uid_index,
     orphan_index,
@@ -42,25 +42,29 @@ from wherry.control.guarded import delete
 from wherry.controllers.deployment import rollback, rollout
 from wherry.controllers.deployment.revision import (
     REVISION,
-    annotations_for,
-    by_age,
-    find_new,
+    age_sort_key,
+    find_new_replica_set,
     new_replica_set,
+    new_replica_set_annotations,
     next_revision,
     replica_annotations,
     replica_set_name,
     revision_of,
 )
 from wherry.controllers.deployment.status import (
-    Observed,
-    again_after,
+    ReplicaCounts,
     next_status,
+    requeue_after_s,
     status_patch,
-    with_progress,
+    with_progressing_condition,
 )
-from wherry.controllers.live import confirmed
+from wherry.controllers.live import confirm_before_delete
 from wherry.controllers.views import Deployment, ReplicaSet
-from wherry.controllers.workload.ownership import claim, claimant_keys, still_there
+from wherry.controllers.workload.ownership import (
+    adopt_and_release,
+    owner_or_adopter_keys,
+    owner_still_exists,
+)
 
 _COALESCE_S: Final = 0.01
 _FIRST_PODS_S: Final = 0.05
@@ -68,7 +72,7 @@ _FIRST_PODS_S: Final = 0.05
 
 
 @dataclass(slots=True)
-class _Pass:
+class _DeploymentSync:
     """The working state of one Deployment reconcile: desired ReplicaSets, conditions, actions."""
 
     d: Deployment
@@ -79,33 +83,39 @@ class _Pass:
     conditions: list[Condition] = field(default_factory=list)
 
     @property
-    def sets(self) -> list[ReplicaSet]:
+    def all_replica_sets(self) -> list[ReplicaSet]:
         return [*self.old, *([self.new] if self.new is not None else [])]
 
     def resize(self, sizes: rollout.Sizes) -> bool:
         """Apply `sizes` and replica annotations to the ReplicaSets; True if the total changed."""
-        before = rollout.total(self.sets)
-        self.old = [self._resized(rs, sizes) for rs in self.old]
+        before = rollout.total_replicas(self.all_replica_sets)
+        self.old = [self._with_new_size(rs, sizes) for rs in self.old]
         if self.new is not None:
-            self.new = self._resized(self.new, sizes)
-        return rollout.total(self.sets) != before
+            self.new = self._with_new_size(self.new, sizes)
+        return rollout.total_replicas(self.all_replica_sets) != before
 
-    def _resized(self, rs: ReplicaSet, sizes: rollout.Sizes) -> ReplicaSet:
+    def _with_new_size(self, rs: ReplicaSet, sizes: rollout.Sizes) -> ReplicaSet:
         size = sizes.get(rs.metadata.name)
         if size is None:
             return rs
-        annotations = replica_annotations(self.d, rollout.bounds_of(self.d).max_surge)
+        annotations = replica_annotations(self.d, rollout.rolling_update_bounds(self.d).max_surge)
         fresh = annotations.items() <= rs.metadata.annotations.items()
-        return rs if size == rs.replicas and fresh else _with(rs, size, annotations)
+        return (
+            rs
+            if size == rs.replicas and fresh
+            else _with_size_and_annotations(rs, size, annotations)
+        )
 
-    def patches(self, before: Sequence[ReplicaSet]) -> list[Action]:
+    def replica_set_patches(self, before: Sequence[ReplicaSet]) -> list[Action]:
         """Return one patch for each ReplicaSet that the pass has changed."""
         was = {rs.metadata.uid: rs for rs in before}
-        pairs = ((was[rs.metadata.uid], rs) for rs in reversed(self.sets))
-        return [_patch(self.d, old, new) for old, new in pairs if old is not new]
+        pairs = ((was[rs.metadata.uid], rs) for rs in reversed(self.all_replica_sets))
+        return [_replica_set_patch(self.d, old, new) for old, new in pairs if old is not new]
 
 
-def _with(rs: ReplicaSet, size: int, annotations: dict[str, str]) -> ReplicaSet:
+def _with_size_and_annotations(
+    rs: ReplicaSet, size: int, annotations: dict[str, str]
+) -> ReplicaSet:
     return replace(
         rs,
         metadata=replace(rs.metadata, annotations={**rs.metadata.annotations, **annotations}),
@@ -113,7 +123,7 @@ def _with(rs: ReplicaSet, size: int, annotations: dict[str, str]) -> ReplicaSet:
     )
 
 
-def _patch(d: Deployment, old: ReplicaSet, new: ReplicaSet) -> Patch:
+def _replica_set_patch(d: Deployment, old: ReplicaSet, new: ReplicaSet) -> Patch:
     """Return the patch from ReplicaSet `old` to `new`, with an Event if the size changes.
 
     The patch is guarded by the resourceVersion of `old`.
@@ -129,7 +139,7 @@ def _patch(d: Deployment, old: ReplicaSet, new: ReplicaSet) -> Patch:
         message = (
             f"Scaled {direction} replica set {meta.name} from {old.replicas} to {new.replicas}"
         )
-        telling = Telling(_ref(d), success=("ScalingReplicaSet", message))
+        telling = OutcomeEvents(_deployment_reference(d), success=("ScalingReplicaSet", message))
     return Patch(
         REPLICA_SET,
         meta.namespace,
@@ -166,82 +176,88 @@ def reconcile(
     Returns:
         Actions in order; `again_s` is when the progress deadline ends.
     """
-    new = find_new(d, sets)
-    old = sorted((rs for rs in sets if rs is not new), key=by_age)
-    this = _Pass(d, new, old, now, conditions=list(d.status.conditions))
+    new = find_new_replica_set(d, sets)
+    old = sorted((rs for rs in sets if rs is not new), key=age_sort_key)
+    this = _DeploymentSync(d, new, old, now, conditions=list(d.status.conditions))
     if d.metadata.deleting:
-        return _finish(this, sets, failure)
-    if patches := rollback.record(d, sets):
+        return _build_result(this, sets, failure)
+    if patches := rollback.rollback_annotation_patches(d, sets):
         return Result(patches)
     if d.spec.paused or rollout.is_scaling(d, sets):
         _adopt_revision(this)
-        this.resize(rollout.rescale(d, this.new, this.old))
+        this.resize(rollout.sizes_after_scaling(d, this.new, this.old))
         if d.spec.paused:
-            _clean_up(this)
+            _prune_old_replica_sets(this)
     elif d.spec.strategy.type == rollout.RECREATE:
-        _recreate(this, old_pods, name_taken=name_taken)
+        _sync_recreate(this, old_pods, name_taken=name_taken)
     else:
-        _roll(this, name_taken=name_taken)
+        _sync_rolling_update(this, name_taken=name_taken)
     if name_taken and new is None and not d.spec.paused:
         count = (d.status.collision_count or 0) + 1
-        return _finish(this, sets, failure, collision_count=count)
-    result = _finish(this, sets, failure)
+        return _build_result(this, sets, failure, collision_count=count)
+    result = _build_result(this, sets, failure)
     if result.actions:
         return result
     # Only when the status shows the timeout, so that `kubectl rollout status` reports the failure.
-    return dataclasses.replace(result, actions=rollback.roll_back(d, sets, new_pods))
+    return dataclasses.replace(result, actions=rollback.rollback_actions(d, sets, new_pods))
 
 
-def _roll(this: _Pass, *, name_taken: bool) -> None:
+def _sync_rolling_update(this: _DeploymentSync, *, name_taken: bool) -> None:
     d = this.d
-    observed = rollout.all_observed(this.sets)
+    observed = rollout.all_observed(this.all_replica_sets)
     if this.new is None:
         if not name_taken:
-            size = rollout.new_size(d, 0, rollout.occupied(this.old)) if observed else 0
-            _create_new(this, size)
+            size = (
+                rollout.new_replica_set_size(d, 0, rollout.occupied_replica_count(this.old))
+                if observed
+                else 0
+            )
+            _create_new_replica_set(this, size)
         return
     _adopt_revision(this)
     if not observed:
         return
-    size = rollout.new_size(d, this.new.replicas, rollout.occupied(this.sets))
+    size = rollout.new_replica_set_size(
+        d, this.new.replicas, rollout.occupied_replica_count(this.all_replica_sets)
+    )
     if this.resize({this.new.metadata.name: size}):
         return
-    if this.resize(rollout.shrink_old(d, this.new, this.old)):
+    if this.resize(rollout.scale_down_old_sets(d, this.new, this.old)):
         return
-    if _complete(this):
-        _clean_up(this)
+    if _is_rollout_complete(this):
+        _prune_old_replica_sets(this)
 
 
-def _recreate(this: _Pass, old_pods: int, *, name_taken: bool) -> None:
+def _sync_recreate(this: _DeploymentSync, old_pods: int, *, name_taken: bool) -> None:
     if this.new is not None:
         _adopt_revision(this)
-    if this.resize({rs.metadata.name: 0 for rs in rollout.active(this.old)}):
+    if this.resize({rs.metadata.name: 0 for rs in rollout.active_replica_sets(this.old)}):
         return
     if old_pods:
         return
     if this.new is None:
         if not name_taken:
-            _create_new(this, this.d.replicas)
+            _create_new_replica_set(this, this.d.replicas)
         return
     this.resize({this.new.metadata.name: this.d.replicas})
-    if _complete(this):
-        _clean_up(this)
+    if _is_rollout_complete(this):
+        _prune_old_replica_sets(this)
 
 
-def _complete(this: _Pass) -> bool:
-    return Observed.of(this.new, this.sets).complete(this.d)
+def _is_rollout_complete(this: _DeploymentSync) -> bool:
+    return ReplicaCounts.from_replica_sets(this.new, this.all_replica_sets).is_complete(this.d)
 
 
-def _create_new(this: _Pass, size: int) -> None:
+def _create_new_replica_set(this: _DeploymentSync, size: int) -> None:
     d = this.d
     revision = next_revision(this.old)
     annotations = {
-        **annotations_for(d, None, revision),
-        **replica_annotations(d, rollout.bounds_of(d).max_surge),
+        **new_replica_set_annotations(d, None, revision),
+        **replica_annotations(d, rollout.rolling_update_bounds(d).max_surge),
     }
     name = replica_set_name(d)
-    telling = Telling(
-        _ref(d),
+    telling = OutcomeEvents(
+        _deployment_reference(d),
         success=("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}")
         if size
         else None,
@@ -249,36 +265,36 @@ def _create_new(this: _Pass, size: int) -> None:
     )
     body = new_replica_set(d, size, annotations)
     this.actions.append(Create(REPLICA_SET, d.metadata.namespace, body, telling=telling))
-    this.actions += _own_revision(d, revision)
+    this.actions += _set_deployment_revision(d, revision)
     message = f'Created new replica set "{name}"'
-    this.conditions = with_progress(
+    this.conditions = with_progressing_condition(
         this.conditions, d, "True", "NewReplicaSetCreated", message, this.now
     )
 
 
-def _adopt_revision(this: _Pass) -> None:
+def _adopt_revision(this: _DeploymentSync) -> None:
     """Give the new ReplicaSet the highest revision annotation, and copy that to the Deployment."""
     new, d = this.new, this.d
     if new is None:
         return
     revision = next_revision(this.old)
-    wanted = annotations_for(d, new, revision)
+    wanted = new_replica_set_annotations(d, new, revision)
     if wanted != new.metadata.annotations or new.spec.min_ready_seconds != d.spec.min_ready_seconds:
         this.new = replace(
             new,
             metadata=replace(new.metadata, annotations=wanted),
             spec=replace(new.spec, min_ready_seconds=d.spec.min_ready_seconds),
         )
-    this.actions += _own_revision(d, max(revision, revision_of(new)))
-    this.conditions = rollback.with_own_deadline(this.conditions, d, new, this.now)
+    this.actions += _set_deployment_revision(d, max(revision, revision_of(new)))
+    this.conditions = rollback.restart_progress_deadline(this.conditions, d, new, this.now)
     if not any(c.type == "Progressing" for c in this.conditions):
         message = f'Found new replica set "{new.metadata.name}"'
-        this.conditions = with_progress(
+        this.conditions = with_progressing_condition(
             this.conditions, d, "True", "FoundNewReplicaSet", message, this.now
         )
 
 
-def _own_revision(d: Deployment, revision: int) -> list[Action]:
+def _set_deployment_revision(d: Deployment, revision: int) -> list[Action]:
     """Set the Deployment's revision annotation through `status`, so that its generation stays."""
     if d.metadata.annotations.get(REVISION) == str(revision):
         return []
@@ -287,40 +303,46 @@ def _own_revision(d: Deployment, revision: int) -> list[Action]:
     return [Patch(DEPLOYMENT, meta.namespace, meta.name, body, uid=meta.uid, subresource="status")]
 
 
-def _clean_up(this: _Pass) -> None:
+def _prune_old_replica_sets(this: _DeploymentSync) -> None:
     """Delete the oldest ReplicaSets beyond `revisionHistoryLimit` that have no pods left."""
     limit = this.d.spec.revision_history_limit
     if limit is None:
         return
     alive = [rs for rs in this.old if not rs.metadata.deleting]
-    surplus = sorted(alive, key=lambda rs: (revision_of(rs), by_age(rs)))
+    surplus = sorted(alive, key=lambda rs: (revision_of(rs), age_sort_key(rs)))
     for rs in surplus[: max(0, len(alive) - limit)]:
         settled = rs.status.observed_generation >= rs.metadata.generation
         if settled and not rs.status.replicas and not rs.replicas:
             this.actions.append(delete(REPLICA_SET, rs.metadata))
 
 
-def _finish(
-    this: _Pass, before: Sequence[ReplicaSet], failure: str, *, collision_count: int | None = None
+def _build_result(
+    this: _DeploymentSync,
+    before: Sequence[ReplicaSet],
+    failure: str,
+    *,
+    collision_count: int | None = None,
 ) -> Result:
-    actions = [*this.patches(before), *this.actions]
+    actions = [*this.replica_set_patches(before), *this.actions]
     # A creation that is refused again ends the pass, so the status that tells of it goes first.
     refused = bool(failure) and this.new is None
     conditions = this.d.status.conditions if refused else this.conditions
     d = replace(this.d, status=replace(this.d.status, conditions=conditions))
-    observed = Observed.of(this.new, this.sets)
+    observed = ReplicaCounts.from_replica_sets(this.new, this.all_replica_sets)
     status = next_status(d, observed, failure=failure, now=this.now)
     if collision_count is not None:
         status = replace(status, collision_count=collision_count)
     if status != this.d.status:
         actions.insert(0 if refused else len(actions), status_patch(this.d, status))
-    again_s = again_after(replace(this.d, status=status), observed, this.now)
+    again_s = requeue_after_s(replace(this.d, status=status), observed, this.now)
     created = any(isinstance(action, Create) for action in actions)
-    actions = _one_status_write(actions) + rollback.warnings(this.d, before, status.conditions)
+    actions = _merge_status_patches(actions) + rollback.rollback_warning_events(
+        this.d, before, status.conditions
+    )
     return Result(actions, again_s, _FIRST_PODS_S if created else 0.0)
 
 
-def _one_status_write(actions: list[Action]) -> list[Action]:
+def _merge_status_patches(actions: list[Action]) -> list[Action]:
     """Merge the last two actions into one if both patch the status."""
     match actions:
         case [*rest, Patch(subresource="status") as one, Patch(subresource="status") as other]:
@@ -329,7 +351,7 @@ def _one_status_write(actions: list[Action]) -> list[Action]:
             return actions
 
 
-def _ref(d: Deployment) -> dict[str, Any]:
+def _deployment_reference(d: Deployment) -> dict[str, Any]:
     return reference(DEPLOYMENT, d.metadata)
 
 
@@ -341,7 +363,7 @@ class DeploymentController:
     def __init__(self) -> None:
         self.sources = (
             Source(DEPLOYMENT, own_key),
-            Source(REPLICA_SET, claimant_keys(DEPLOYMENT), _COALESCE_S),
+            Source(REPLICA_SET, owner_or_adopter_keys(DEPLOYMENT), _COALESCE_S),
             Source(POD, _ended_pod_keys),
         )
         self.indices = (
@@ -360,30 +382,32 @@ class DeploymentController:
             *cache.by_index(CONTROLLER_UID, d.metadata.uid),
             *cache.by_index(ORPHANS, d.metadata.namespace),
         ]
-        sets, claims = claim(DEPLOYMENT, d.metadata, selector, REPLICA_SET, candidates)
+        sets, claims = adopt_and_release(DEPLOYMENT, d.metadata, selector, REPLICA_SET, candidates)
         if claims:
-            alive = await still_there(DEPLOYMENT, d.metadata, env)
+            alive = await owner_still_exists(DEPLOYMENT, d.metadata, env)
             return Result(claims if alive else ())
         taken = cache.get(f"{d.metadata.namespace}/{replica_set_name(d)}")
-        new = find_new(d, sets)
+        new = find_new_replica_set(d, sets)
         result = reconcile(
             d,
             sets,
             now=env.now,
-            old_pods=sum(_unfinished(env, rs) for rs in sets if rs is not new),
-            new_pods=_pods(env, new) if new is not None and rollback.enabled(d) else (),
+            old_pods=sum(_count_unfinished_pods(env, rs) for rs in sets if rs is not new),
+            new_pods=_pods_of_replica_set(env, new)
+            if new is not None and rollback.is_rollback_enabled(d)
+            else (),
             name_taken=taken is not None and taken is not new,
             failure=env.failure,
         )
-        return await confirmed(result, env, DEPLOYMENT, d.metadata)
+        return await confirm_before_delete(result, env, DEPLOYMENT, d.metadata)
 
 
-def _pods(env: Environment, rs: ReplicaSet) -> Sequence[Pod]:
+def _pods_of_replica_set(env: Environment, rs: ReplicaSet) -> Sequence[Pod]:
     return env.caches[POD].by_index(CONTROLLER_UID, rs.metadata.uid)
 
 
-def _unfinished(env: Environment, rs: ReplicaSet) -> int:
-    return sum(not pod.finished for pod in _pods(env, rs))
+def _count_unfinished_pods(env: Environment, rs: ReplicaSet) -> int:
+    return sum(not pod.finished for pod in _pods_of_replica_set(env, rs))
 
 
 def _ended_pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:

@@ -14,7 +14,7 @@ from wherry.api import Json
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET
 from wherry.control.framework import controller_reference
 from wherry.controllers.views import Deployment, ReplicaSet, to_dict
-from wherry.controllers.workload.template import HASH_LABEL, of_template, template_hash
+from wherry.controllers.workload.template import HASH_LABEL, find_matching_template, template_hash
 
 REVISION: Final = "deployment.kubernetes.io/revision"
 REVISION_HISTORY: Final = "deployment.kubernetes.io/revision-history"
@@ -40,26 +40,26 @@ _LONGEST_NAME: Final = 253
 _HISTORY_LIMIT: Final = 2000
 
 
-def find_new(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:
+def find_new_replica_set(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:
     """Return the ReplicaSet with the Deployment's current pod template, or None.
 
     Among several exact matches the oldest wins; among inexact ones, the highest revision.
     """
-    same, exactly = of_template(d.spec.template, sets, lambda rs: rs.spec.template)
-    return min(same, key=by_age) if exactly else max(same, key=revision_of, default=None)
+    same, exactly = find_matching_template(d.spec.template, sets, lambda rs: rs.spec.template)
+    return min(same, key=age_sort_key) if exactly else max(same, key=revision_of, default=None)
 
 
-def by_age(rs: ReplicaSet) -> tuple[str, str]:
+def age_sort_key(rs: ReplicaSet) -> tuple[str, str]:
     """Return a sort key that orders ReplicaSets by `creationTimestamp`, then by name."""
     return rs.metadata.creation_timestamp or "", rs.metadata.name
 
 
 def revision_of(rs: ReplicaSet) -> int:
     """Return the ReplicaSet's `deployment.kubernetes.io/revision` annotation, 0 if it has none."""
-    return annotated_number(rs, REVISION, default=0)
+    return integer_annotation(rs, REVISION, default=0)
 
 
-def annotated_number(rs: ReplicaSet, annotation: str, *, default: int) -> int:
+def integer_annotation(rs: ReplicaSet, annotation: str, *, default: int) -> int:
     """Return the number in a ReplicaSet's annotation; `default` if a user wrote anything else."""
     text = rs.metadata.annotations.get(annotation, "")
     return int(text) if re.fullmatch(r"[0-9]{1,19}", text) else default  # int64
@@ -70,7 +70,9 @@ def next_revision(old: Sequence[ReplicaSet]) -> int:
     return max(map(revision_of, old), default=0) + 1
 
 
-def annotations_for(d: Deployment, rs: ReplicaSet | None, revision: int) -> dict[str, str]:
+def new_replica_set_annotations(
+    d: Deployment, rs: ReplicaSet | None, revision: int
+) -> dict[str, str]:
     """Return the annotations that the new ReplicaSet should have.
 
     The Deployment's own are copied (kubectl reads `kubernetes.io/change-cause` there). A
@@ -100,17 +102,17 @@ def replica_annotations(d: Deployment, max_surge: int) -> dict[str, str]:
 
 def replica_set_name(d: Deployment) -> str:
     """Return the new ReplicaSet's name: the Deployment's, cut to fit, plus the template hash."""
-    ending = f"-{_hash_of(d)}"
+    ending = f"-{_pod_template_hash(d)}"
     return d.metadata.name[: _LONGEST_NAME - len(ending)].rstrip(".") + ending
 
 
-def _hash_of(d: Deployment) -> str:
+def _pod_template_hash(d: Deployment) -> str:
     return template_hash(d.spec.template, d.status.collision_count or 0)
 
 
 def new_replica_set(d: Deployment, replicas: int, annotations: Mapping[str, str]) -> Json:
     """Build the ReplicaSet of the current template."""
-    text = _hash_of(d)
+    text = _pod_template_hash(d)
     template = dict(d.spec.template)
     meta = dict(template.get("metadata") or {})
     meta["labels"] = {**(meta.get("labels") or {}), HASH_LABEL: text}

@@ -22,11 +22,15 @@ from typing import Final
 from wherry.controllers.deployment.revision import (
     DESIRED_REPLICAS,
     MAX_REPLICAS,
-    annotated_number,
-    by_age,
+    age_sort_key,
+    integer_annotation,
 )
 from wherry.controllers.views import Deployment, ReplicaSet, RollingUpdate
-from wherry.controllers.workload.availability import ROLLING_UPDATE, Bounds, resolve
+from wherry.controllers.workload.availability import (
+    ROLLING_UPDATE,
+    RollingUpdateBounds,
+    resolve_int_or_percent,
+)
 
 RECREATE: Final = "Recreate"
 
@@ -34,19 +38,19 @@ Sizes = Mapping[str, int]
 """ReplicaSet name -> `.spec.replicas` that it should have."""
 
 
-def bounds_of(d: Deployment) -> Bounds:
+def rolling_update_bounds(d: Deployment) -> RollingUpdateBounds:
     """Return the Deployment's `maxSurge` and `maxUnavailable` in pods; both 0 for Recreate."""
     if d.spec.strategy.type != ROLLING_UPDATE:
-        return Bounds(0, 0)
+        return RollingUpdateBounds(0, 0)
     rolling = d.spec.strategy.rolling_update or RollingUpdate()
-    surge = resolve(rolling.max_surge, d.replicas, up=True)
-    unavailable = resolve(rolling.max_unavailable, d.replicas, up=False)
+    surge = resolve_int_or_percent(rolling.max_surge, d.replicas, up=True)
+    unavailable = resolve_int_or_percent(rolling.max_unavailable, d.replicas, up=False)
     if surge == 0 and unavailable == 0:
         unavailable = 1
-    return Bounds(surge, min(unavailable, d.replicas))
+    return RollingUpdateBounds(surge, min(unavailable, d.replicas))
 
 
-def total(sets: Iterable[ReplicaSet]) -> int:
+def total_replicas(sets: Iterable[ReplicaSet]) -> int:
     """Return the sum of all sets' `.spec.replicas`."""
     return sum(rs.replicas for rs in sets)
 
@@ -56,7 +60,7 @@ def all_observed(sets: Iterable[ReplicaSet]) -> bool:
     return all(rs.status.observed_generation >= rs.metadata.generation for rs in sets)
 
 
-def occupied(sets: Iterable[ReplicaSet]) -> int:
+def occupied_replica_count(sets: Iterable[ReplicaSet]) -> int:
     """Return the pods that the ReplicaSets have or want: the sum of max(spec, status) replicas.
 
     A ReplicaSet that was scaled down may not have deleted its pods yet.
@@ -64,7 +68,7 @@ def occupied(sets: Iterable[ReplicaSet]) -> int:
     return sum(max(rs.replicas, rs.status.replicas) for rs in sets)
 
 
-def available(rs: ReplicaSet) -> int:
+def capped_available_replicas(rs: ReplicaSet) -> int:
     """Return the ReplicaSet's `availableReplicas`, capped at `.spec.replicas`.
 
     Pods beyond that number are about to be deleted.
@@ -72,57 +76,57 @@ def available(rs: ReplicaSet) -> int:
     return min(rs.replicas, rs.status.available_replicas)
 
 
-def active(sets: Iterable[ReplicaSet]) -> list[ReplicaSet]:
+def active_replica_sets(sets: Iterable[ReplicaSet]) -> list[ReplicaSet]:
     """Return the ReplicaSets whose `.spec.replicas` is above 0."""
     return [rs for rs in sets if rs.replicas > 0]
 
 
-def new_size(d: Deployment, new_replicas: int, occupied_replicas: int) -> int:
+def new_replica_set_size(d: Deployment, new_replicas: int, occupied_replicas: int) -> int:
     """Return how many pods the new ReplicaSet may have now.
 
     Args:
         d: The Deployment.
         new_replicas: The new ReplicaSet's `.spec.replicas` (0 when it is about to be created).
-        occupied_replicas: `occupied` of all ReplicaSets, the new one included.
+        occupied_replicas: `occupied_replica_count` of all ReplicaSets, the new one included.
     """
     if d.spec.strategy.type != ROLLING_UPDATE or new_replicas > d.replicas:
         return d.replicas
-    room = d.replicas + bounds_of(d).max_surge - occupied_replicas
+    room = d.replicas + rolling_update_bounds(d).max_surge - occupied_replicas
     return new_replicas + max(0, min(room, d.replicas - new_replicas))
 
 
-def shrink_old(d: Deployment, new: ReplicaSet, old: Sequence[ReplicaSet]) -> Sizes:
+def scale_down_old_sets(d: Deployment, new: ReplicaSet, old: Sequence[ReplicaSet]) -> Sizes:
     """Return the sizes of the old ReplicaSets that may shrink in a rolling update.
 
     Unavailable pods go first, because they serve no traffic; then available ones, as long as
     enough others remain. Pods of the new set that are not available yet do not count.
     """
-    if not total(old):
+    if not total_replicas(old):
         return {}
-    least = d.replicas - bounds_of(d).max_unavailable
-    new_broken = new.replicas - available(new)
-    most = total([new, *old]) - least - new_broken
+    least = d.replicas - rolling_update_bounds(d).max_unavailable
+    new_broken = new.replicas - capped_available_replicas(new)
+    most = total_replicas([new, *old]) - least - new_broken
     if most <= 0:
         return {}
     sizes = {rs.metadata.name: rs.replicas for rs in old}
-    _give_up_broken(old, sizes, most)
-    _give_up_working(old, sizes, available(new), least)
+    _scale_down_unavailable(old, sizes, most)
+    _scale_down_available(old, sizes, capped_available_replicas(new), least)
     return {rs.metadata.name: n for rs in old if (n := sizes[rs.metadata.name]) != rs.replicas}
 
 
-def _give_up_broken(old: Sequence[ReplicaSet], sizes: dict[str, int], most: int) -> None:
-    for rs in sorted(old, key=by_age):
-        broken = rs.replicas - available(rs)
+def _scale_down_unavailable(old: Sequence[ReplicaSet], sizes: dict[str, int], most: int) -> None:
+    for rs in sorted(old, key=age_sort_key):
+        broken = rs.replicas - capped_available_replicas(rs)
         given_up = min(broken, most)
         sizes[rs.metadata.name] -= given_up
         most -= given_up
 
 
-def _give_up_working(
+def _scale_down_available(
     old: Sequence[ReplicaSet], sizes: dict[str, int], new_available: int, least: int
 ) -> None:
-    spare = new_available + sum(map(available, old)) - least
-    for rs in sorted(old, key=by_age):
+    spare = new_available + sum(map(capped_available_replicas, old)) - least
+    for rs in sorted(old, key=age_sort_key):
         given_up = max(0, min(sizes[rs.metadata.name], spare))
         sizes[rs.metadata.name] -= given_up
         spare -= given_up
@@ -131,12 +135,12 @@ def _give_up_working(
 def is_scaling(d: Deployment, sets: Iterable[ReplicaSet]) -> bool:
     """Tell whether the Deployment's `.spec.replicas` changed since its ReplicaSets were sized."""
     return any(
-        annotated_number(rs, DESIRED_REPLICAS, default=d.replicas) != d.replicas
-        for rs in active(sets)
+        integer_annotation(rs, DESIRED_REPLICAS, default=d.replicas) != d.replicas
+        for rs in active_replica_sets(sets)
     )
 
 
-def rescale(d: Deployment, new: ReplicaSet | None, old: Sequence[ReplicaSet]) -> Sizes:
+def sizes_after_scaling(d: Deployment, new: ReplicaSet | None, old: Sequence[ReplicaSet]) -> Sizes:
     """Return sizes after the Deployment was resized, in the middle of a roll-out or not.
 
     One active ReplicaSet simply follows. With several and the new one complete, the old
@@ -147,38 +151,41 @@ def rescale(d: Deployment, new: ReplicaSet | None, old: Sequence[ReplicaSet]) ->
     alone = _active_or_latest(new, old)
     if alone is not None:
         return {alone.metadata.name: d.replicas}
-    if new is not None and _saturated(d, new):
-        return {rs.metadata.name: 0 for rs in active(old)}
+    if new is not None and _is_saturated(d, new):
+        return {rs.metadata.name: 0 for rs in active_replica_sets(old)}
     if d.spec.strategy.type != ROLLING_UPDATE:
-        return {rs.metadata.name: rs.replicas for rs in active([*old, *([new] if new else [])])}
-    sets = active([*old, *([new] if new is not None else [])])
-    allowed = d.replicas + bounds_of(d).max_surge if d.replicas > 0 else 0
-    return _in_proportion(d, sets, allowed - total(sets))
+        return {
+            rs.metadata.name: rs.replicas
+            for rs in active_replica_sets([*old, *([new] if new else [])])
+        }
+    sets = active_replica_sets([*old, *([new] if new is not None else [])])
+    allowed = d.replicas + rolling_update_bounds(d).max_surge if d.replicas > 0 else 0
+    return _scale_proportionally(d, sets, allowed - total_replicas(sets))
 
 
 def _active_or_latest(new: ReplicaSet | None, old: Sequence[ReplicaSet]) -> ReplicaSet | None:
-    working = active([*old, *([new] if new is not None else [])])
+    working = active_replica_sets([*old, *([new] if new is not None else [])])
     if len(working) > 1:
         return None
     if working:
         return working[0]
-    return new if new is not None else max(old, key=by_age, default=None)
+    return new if new is not None else max(old, key=age_sort_key, default=None)
 
 
-def _saturated(d: Deployment, new: ReplicaSet) -> bool:
-    desired = annotated_number(new, DESIRED_REPLICAS, default=-1)
+def _is_saturated(d: Deployment, new: ReplicaSet) -> bool:
+    desired = integer_annotation(new, DESIRED_REPLICAS, default=-1)
     sizes = {new.replicas, new.status.available_replicas, desired}
     return sizes == {d.replicas}
 
 
-def _in_proportion(d: Deployment, sets: list[ReplicaSet], to_add: int) -> Sizes:
+def _scale_proportionally(d: Deployment, sets: list[ReplicaSet], to_add: int) -> Sizes:
     # Larger sets first; of equal ones the newer grow first and the older shrink first.
-    sets = sorted(sets, key=by_age, reverse=to_add > 0)
+    sets = sorted(sets, key=age_sort_key, reverse=to_add > 0)
     sets.sort(key=lambda rs: rs.replicas, reverse=True)
     sizes: dict[str, int] = {}
     added = 0
     for rs in sets:
-        share = _share(d, rs, to_add, added) if to_add else 0
+        share = _proportional_share(d, rs, to_add, added) if to_add else 0
         sizes[rs.metadata.name] = rs.replicas + share
         added += share
     if sets and to_add:  # what rounding left over goes to the largest
@@ -187,19 +194,19 @@ def _in_proportion(d: Deployment, sets: list[ReplicaSet], to_add: int) -> Sizes:
     return sizes
 
 
-def _share(d: Deployment, rs: ReplicaSet, to_add: int, added: int) -> int:
+def _proportional_share(d: Deployment, rs: ReplicaSet, to_add: int, added: int) -> int:
     left = to_add - added
     if not left:
         return 0
     if d.replicas == 0:
         share = -rs.replicas
     else:
-        most_now = d.replicas + bounds_of(d).max_surge
-        most_then = annotated_number(rs, MAX_REPLICAS, default=d.status.replicas)
-        share = _round(rs.replicas * most_now / most_then) - rs.replicas if most_then else 0
+        most_now = d.replicas + rolling_update_bounds(d).max_surge
+        most_then = integer_annotation(rs, MAX_REPLICAS, default=d.status.replicas)
+        share = _round_half_up(rs.replicas * most_now / most_then) - rs.replicas if most_then else 0
     return min(share, left) if to_add > 0 else max(share, left)
 
 
-def _round(value: float) -> int:
+def _round_half_up(value: float) -> int:
     """Round half up, as Go's integer.RoundToInt32 does for positive numbers."""
     return math.floor(value + 0.5)

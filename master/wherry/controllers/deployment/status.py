@@ -30,7 +30,7 @@ TIMED_OUT = "ProgressDeadlineExceeded"
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class ReplicaCounts:
     """The status counters of a Deployment's ReplicaSets, summed up."""
 
     replicas: int
@@ -43,7 +43,7 @@ class Observed:
     failure: Condition | None
 
     @staticmethod
-    def of(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> "Observed":
+    def from_replica_sets(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> "ReplicaCounts":
         """Sum the status counters of `sets`, which include the ReplicaSet `new`, if any."""
         failures = [
             c
@@ -51,22 +51,22 @@ class Observed:
             if (c := find(rs.status.conditions, "ReplicaFailure")) is not None
         ]
         going = [rs.status.terminating_replicas for rs in sets if rs.status.observed_generation]
-        return Observed(
+        return ReplicaCounts(
             replicas=sum(rs.status.replicas for rs in sets),
             updated=new.status.replicas if new is not None else 0,
             ready=sum(rs.status.ready_replicas for rs in sets),
             available=sum(rs.status.available_replicas for rs in sets),
             terminating=None if None in going else sum(n or 0 for n in going),
-            wanted=rollout.total(sets),
+            wanted=rollout.total_replicas(sets),
             new_name=new.metadata.name if new is not None else "",
             failure=failures[0] if failures else None,
         )
 
-    def complete(self, d: Deployment) -> bool:
+    def is_complete(self, d: Deployment) -> bool:
         """Tell whether all pods are new and available, and no old one is left."""
         return self.updated == self.replicas == self.available == d.replicas
 
-    def moved(self, since: DeploymentStatus) -> bool:
+    def has_progressed(self, since: DeploymentStatus) -> bool:
         """Tell whether the rollout has progressed since the status `since`."""
         return (
             self.updated > since.updated_replicas
@@ -76,13 +76,15 @@ class Observed:
         )
 
 
-def next_status(d: Deployment, seen: Observed, *, failure: str, now: float) -> DeploymentStatus:
+def next_status(
+    d: Deployment, seen: ReplicaCounts, *, failure: str, now: float
+) -> DeploymentStatus:
     """Return the Deployment's next status; `failure` is why a ReplicaSet was not created."""
-    conditions = _availability(d, seen, now)
+    conditions = _with_available_condition(d, seen, now)
     if d.spec.progress_deadline_seconds is None:
         conditions = without(conditions, PROGRESSING)
     else:
-        conditions = _progress(replace_conditions(d, conditions), seen, failure, now)
+        conditions = _progress_conditions(replace_conditions(d, conditions), seen, failure, now)
     if seen.failure is not None:
         conditions = with_condition(conditions, seen.failure)
     else:
@@ -105,8 +107,8 @@ def replace_conditions(d: Deployment, conditions: list[Condition]) -> Deployment
     return replace(d, status=replace(d.status, conditions=conditions))
 
 
-def _availability(d: Deployment, seen: Observed, now: float) -> list[Condition]:
-    if seen.available >= d.replicas - rollout.bounds_of(d).max_unavailable:
+def _with_available_condition(d: Deployment, seen: ReplicaCounts, now: float) -> list[Condition]:
+    if seen.available >= d.replicas - rollout.rolling_update_bounds(d).max_unavailable:
         new = condition(
             "Available",
             "True",
@@ -125,7 +127,7 @@ def _availability(d: Deployment, seen: Observed, now: float) -> list[Condition]:
     return with_condition(d.status.conditions, new)
 
 
-def with_progress(
+def with_progressing_condition(
     conditions: list[Condition], d: Deployment, status: str, reason: str, message: str, now: float
 ) -> list[Condition]:
     """Return `conditions` with Progressing set; unchanged without `progressDeadlineSeconds`."""
@@ -134,7 +136,9 @@ def with_progress(
     return with_condition(conditions, condition(PROGRESSING, status, reason, message, now))
 
 
-def _progress(d: Deployment, seen: Observed, failure: str, now: float) -> list[Condition]:
+def _progress_conditions(
+    d: Deployment, seen: ReplicaCounts, failure: str, now: float
+) -> list[Condition]:
     conditions = list(d.status.conditions)
     current = find(conditions, PROGRESSING)
     reason = current.reason if current is not None else ""
@@ -142,20 +146,20 @@ def _progress(d: Deployment, seen: Observed, failure: str, now: float) -> list[C
         f'ReplicaSet "{seen.new_name}"' if seen.new_name else f'Deployment "{d.metadata.name}"'
     )
     if d.spec.paused or reason == "DeploymentPaused":
-        return _paused(conditions, d, reason, now)
+        return _pause_conditions(conditions, d, reason, now)
     if seen.replicas == seen.updated and reason == DONE:
         return conditions  # a pod that dies later is not a roll-out that fails
     if failure and not seen.new_name:
         new = condition(PROGRESSING, "False", "ReplicaSetCreateError", failure, now)
     elif reason == "NewReplicaSetCreated" and not seen.new_name:
         return conditions  # the next pass sees the ReplicaSet, and can name it
-    elif seen.complete(d):
+    elif seen.is_complete(d):
         message = f"{subject} has successfully progressed."
         new = condition(PROGRESSING, "True", DONE, message, now)
-    elif seen.moved(d.status):
+    elif seen.has_progressed(d.status):
         new = condition(PROGRESSING, "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
-        conditions = _touched(conditions, new)
-    elif _timed_out(d, current, now):
+        conditions = _refresh_last_update_time(conditions, new)
+    elif _has_timed_out(d, current, now):
         message = f"{subject} has timed out progressing."
         new = condition(PROGRESSING, "False", TIMED_OUT, message, now)
     else:
@@ -163,7 +167,7 @@ def _progress(d: Deployment, seen: Observed, failure: str, now: float) -> list[C
     return with_condition(conditions, new)
 
 
-def _touched(conditions: list[Condition], new: Condition) -> list[Condition]:
+def _refresh_last_update_time(conditions: list[Condition], new: Condition) -> list[Condition]:
     """Copy `lastUpdateTime` from `new` to the condition of equal type, status and reason.
 
     The progress deadline runs from that time, so it must move even if nothing else changes.
@@ -176,20 +180,22 @@ def _touched(conditions: list[Condition], new: Condition) -> list[Condition]:
     ]
 
 
-def _paused(conditions: list[Condition], d: Deployment, reason: str, now: float) -> list[Condition]:
+def _pause_conditions(
+    conditions: list[Condition], d: Deployment, reason: str, now: float
+) -> list[Condition]:
     """Update the conditions for a pause, during which the progress deadline does not run."""
     if reason == TIMED_OUT:
         return conditions
     if d.spec.paused:
-        return with_progress(
+        return with_progressing_condition(
             conditions, d, "Unknown", "DeploymentPaused", "Deployment is paused", now
         )
-    return with_progress(
+    return with_progressing_condition(
         conditions, d, "Unknown", "DeploymentResumed", "Deployment is resumed", now
     )
 
 
-def _deadline(d: Deployment, current: Condition | None) -> float | None:
+def _progress_deadline(d: Deployment, current: Condition | None) -> float | None:
     """Return the epoch time at which the progress deadline expires; None if none is running."""
     limit_s = d.spec.progress_deadline_seconds
     if (
@@ -202,17 +208,17 @@ def _deadline(d: Deployment, current: Condition | None) -> float | None:
     return parse_time(since) + limit_s if since else None
 
 
-def _timed_out(d: Deployment, current: Condition | None, now: float) -> bool:
+def _has_timed_out(d: Deployment, current: Condition | None, now: float) -> bool:
     if current is not None and current.reason == TIMED_OUT:
         return True
-    deadline = _deadline(d, current)
+    deadline = _progress_deadline(d, current)
     return deadline is not None and now > deadline
 
 
-def again_after(d: Deployment, seen: Observed, now: float) -> float | None:
+def requeue_after_s(d: Deployment, seen: ReplicaCounts, now: float) -> float | None:
     """Return the seconds until just after the progress deadline; None if none is running."""
-    deadline = _deadline(d, find(d.status.conditions, PROGRESSING))
-    if deadline is None or d.spec.paused or seen.complete(d):
+    deadline = _progress_deadline(d, find(d.status.conditions, PROGRESSING))
+    if deadline is None or d.spec.paused or seen.is_complete(d):
         return None
     return max(0.0, deadline - now) + 1.0  # dates have whole seconds
 

@@ -34,7 +34,7 @@ def _has_ended(pod: Pod) -> bool:
     return pod.finished or (pod.metadata.deleting and not pod.spec.node_name)
 
 
-def _claims_of_ended(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
+def _claim_keys_of_ended_pod(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
     if old is None or not old.spec.resource_claims:
         return ()
     ended = new is None or new.metadata.uid != old.metadata.uid or _has_ended(new)
@@ -46,7 +46,7 @@ class DeallocationController:
 
     name = "resourceclaim-deallocation"
     indices = ()
-    sources = (Source(CLAIM, own_key), Source(POD, _claims_of_ended))
+    sources = (Source(CLAIM, own_key), Source(POD, _claim_keys_of_ended_pod))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Drop ended pods from the ResourceClaim `key`; once unused, deallocate it and clean up.
@@ -59,7 +59,9 @@ class DeallocationController:
             return NOTHING
         meta, consumers = claim.metadata, claim.status.reserved_for
         pods = [each for each in consumers if (each.api_group, each.resource) == ("", "pods")]
-        ended = [p.uid for p in pods if await _is_over(env, meta.namespace, p.name, p.uid)]
+        ended = [
+            p.uid for p in pods if await _is_pod_gone_or_ended(env, meta.namespace, p.name, p.uid)
+        ]
         status = claim.releasing(*ended) if ended else {}
         protected = DELETE_PROTECTION in meta.finalizers
         if protected and claim.status.allocation and len(ended) == len(consumers):
@@ -70,19 +72,19 @@ class DeallocationController:
             return Result(again_s=_RECHECK_S)
         if meta.deleting:
             return Result([remove_finalizer(CLAIM, meta, DELETE_PROTECTION)] if protected else [])
-        spent = await _is_spent(meta, env)
+        spent = await _is_owned_by_ended_pod(meta, env)
         return Result([delete(CLAIM, meta)] if spent else [])
 
 
-async def _is_spent(claim: ObjectMeta, env: Environment) -> bool:
+async def _is_owned_by_ended_pod(claim: ObjectMeta, env: Environment) -> bool:
     """Tell whether the claim was made from a template, for a pod that has ended."""
     owner = claim.controller
     if owner is None or owner.kind != POD.kind or POD_CLAIM_NAME not in claim.annotations:
         return False
-    return await _is_over(env, claim.namespace, owner.name, owner.uid)
+    return await _is_pod_gone_or_ended(env, claim.namespace, owner.name, owner.uid)
 
 
-async def _is_over(env: Environment, namespace: str, name: str, uid: str) -> bool:
+async def _is_pod_gone_or_ended(env: Environment, namespace: str, name: str, uid: str) -> bool:
     pod: Pod | None = env.caches[POD].get(f"{namespace}/{name}")
     if pod is None or pod.metadata.uid != uid:  # the cache may not have it yet
         try:

@@ -19,9 +19,9 @@ from wherry.control.framework import (
     Create,
     Environment,
     Index,
+    OutcomeEvents,
     Result,
     Source,
-    Telling,
     controller_keys,
     controller_reference,
     controller_uid_index,
@@ -35,7 +35,7 @@ _BY_OWNER: Final = Index(RESOURCE_CLAIM, CONTROLLER_UID, controller_uid_index)
 _FAILED: Final = "FailedResourceClaimCreation"
 
 
-def _named(pod: Pod) -> Iterable[str]:
+def _claim_and_template_keys(pod: Pod) -> Iterable[str]:
     entries = pod.spec.resource_claims
     if not entries:
         return ()
@@ -43,14 +43,14 @@ def _named(pod: Pod) -> Iterable[str]:
     return [f"{pod.metadata.namespace}/{name}" for name in names]
 
 
-_BY_NAMED: Final = Index(POD, "resourceClaimOrTemplate", _named)
+_BY_NAMED: Final = Index(POD, "resourceClaimOrTemplate", _claim_and_template_keys)
 
 
-def _itself(_caches: Caches, _old: Any, new: Pod | None) -> Iterable[str]:
+def _pod_keys(_caches: Caches, _old: Any, new: Pod | None) -> Iterable[str]:
     return (new.metadata.key,) if new is not None and new.spec.resource_claims else ()
 
 
-def _naming(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _referencing_pod_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return [p.metadata.key for p in caches[POD].by_index(_BY_NAMED.name, (new or old).metadata.key)]
 
 
@@ -60,10 +60,10 @@ class PodClaimsController:
     name = "resourceclaim-controller"
     indices = (_BY_NAMED, _BY_OWNER)
     sources = (
-        Source(POD, _itself),
+        Source(POD, _pod_keys),
         Source(RESOURCE_CLAIM, controller_keys(POD)),
-        Source(RESOURCE_CLAIM, _naming),
-        Source(RESOURCE_CLAIM_TEMPLATE, _naming),
+        Source(RESOURCE_CLAIM, _referencing_pod_keys),
+        Source(RESOURCE_CLAIM_TEMPLATE, _referencing_pod_keys),
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -71,10 +71,12 @@ class PodClaimsController:
         pod: Pod | None = env.caches[POD].get(key)
         if pod is None or not pod.active or not env.current:
             return NOTHING
-        return Result([*_from_templates(pod, env.caches), *_reserve(pod, env.caches)])
+        return Result(
+            [*_template_claim_actions(pod, env.caches), *_reserved_for_patches(pod, env.caches)]
+        )
 
 
-def _from_templates(pod: Pod, caches: Caches) -> Iterator[Action]:
+def _template_claim_actions(pod: Pod, caches: Caches) -> Iterator[Action]:
     owned = [c.metadata for c in caches[RESOURCE_CLAIM].by_index(CONTROLLER_UID, pod.metadata.uid)]
     statuses = {each.name: each for each in pod.status.resource_claim_statuses}
     for entry in pod.spec.resource_claims:
@@ -84,12 +86,12 @@ def _from_templates(pod: Pod, caches: Caches) -> Iterator[Action]:
         if made:
             statuses[entry.name] = PodResourceClaim(name=entry.name, resource_claim_name=made[0])
         else:
-            yield _create(pod, entry, caches)
+            yield _create_claim_action(pod, entry, caches)
     if (desired := tuple(statuses.values())) != pod.status.resource_claim_statuses:
         yield patch_status(POD, pod.metadata, {"resourceClaimStatuses": to_dict(list(desired))})
 
 
-def _create(pod: Pod, entry: PodResourceClaim, caches: Caches) -> Action:
+def _create_claim_action(pod: Pod, entry: PodResourceClaim, caches: Caches) -> Action:
     meta, name = pod.metadata, entry.resource_claim_template_name
     about = f"PodResourceClaim {entry.name}"
     template = caches[RESOURCE_CLAIM_TEMPLATE].get(f"{meta.namespace}/{name}")
@@ -102,12 +104,12 @@ def _create(pod: Pod, entry: PodResourceClaim, caches: Caches) -> Action:
         "annotations": given.get("annotations", {}) | {POD_CLAIM_NAME: entry.name},
         "ownerReferences": [controller_reference(POD, meta)],
     }
-    told = Telling(reference(POD, meta), failure=(_FAILED, f"{about}: {{error}}"))
+    told = OutcomeEvents(reference(POD, meta), failure=(_FAILED, f"{about}: {{error}}"))
     body = {"metadata": metadata, "spec": template.spec.get("spec", {})}
     return Create(RESOURCE_CLAIM, meta.namespace, body, telling=told)
 
 
-def _reserve(pod: Pod, caches: Caches) -> Iterator[Action]:
+def _reserved_for_patches(pod: Pod, caches: Caches) -> Iterator[Action]:
     """Yield patches that add an already bound pod to `reservedFor` of its allocated claims.
 
     A pod that bypassed the scheduler gets its reservations in this way.

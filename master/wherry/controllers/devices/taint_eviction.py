@@ -24,9 +24,9 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import normal
-from wherry.controllers.live import BEHIND, same_spec
+from wherry.controllers.live import BEHIND, cached_matches_live
 from wherry.controllers.workload.nodes import NO_EXECUTE, TaintId, taint_id, tolerated_until
-from wherry.controllers.workload.pod_disruption import mark
+from wherry.controllers.workload.pod_disruption import disruption_target_patch
 
 _WHY: Final = (
     "DeletionByDeviceTaintManager",
@@ -35,12 +35,12 @@ _WHY: Final = (
 _POOL: Final = "pool"
 
 
-def _pool_of(each: ResourceSlice) -> str:
+def _pool_key(each: ResourceSlice) -> str:
     return f"{each.spec.driver}/{each.spec.pool.name}"
 
 
 def _claims_in_pool(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return [claim.metadata.key for claim in caches[CLAIM].by_index(_POOL, _pool_of(new or old))]
+    return [claim.metadata.key for claim in caches[CLAIM].by_index(_POOL, _pool_key(new or old))]
 
 
 class DeviceTaintEvictionController:
@@ -48,7 +48,7 @@ class DeviceTaintEvictionController:
 
     name = "device-taint-eviction-controller"
     indices = (
-        Index(SLICE, _POOL, lambda each: (_pool_of(each),)),
+        Index(SLICE, _POOL, lambda each: (_pool_key(each),)),
         Index(CLAIM, _POOL, lambda claim: [f"{r.driver}/{r.pool}" for r in claim.results]),
     )
     sources = (
@@ -64,7 +64,7 @@ class DeviceTaintEvictionController:
         """Evict the pods of the ResourceClaim `key` once its device tolerations have expired."""
         claim: ResourceClaim = env.caches[CLAIM].get(key) or ResourceClaim()
         tainted = [
-            (each, taints) for each in claim.results if (taints := _taints(each, env.caches))
+            (each, taints) for each in claim.results if (taints := _device_taints(each, env.caches))
         ]
         before = self._first_seen.pop(key, {})
         if not tainted:
@@ -77,27 +77,27 @@ class DeviceTaintEvictionController:
             return NOTHING
         if due > env.now:
             return Result(again_s=due - env.now)
-        actions = list(_evict(claim, env))
+        actions = list(_eviction_actions(claim, env))
         pools = sorted({f"{each.driver}/{each.pool}" for each, _ in tainted}) if actions else ()
         for each in [s for pool in pools for s in env.caches[SLICE].by_index(_POOL, pool)]:
-            if not await same_spec(env, SLICE, each.metadata):
+            if not await cached_matches_live(env, SLICE, each.metadata):
                 return BEHIND
         return Result(actions)
 
 
-def _taints(result: DeviceResult, caches: Caches) -> list[Taint]:
+def _device_taints(result: DeviceResult, caches: Caches) -> list[Taint]:
     pool = current_slices(list(caches[SLICE].by_index(_POOL, f"{result.driver}/{result.pool}")))
     devices = (each for spec in pool for each in spec.devices if each.name == result.device)
     return [taint for each in devices for taint in each.taints if taint.effect == NO_EXECUTE]
 
 
-def _evict(claim: ResourceClaim, env: Environment) -> Iterator[Action]:
+def _eviction_actions(claim: ResourceClaim, env: Environment) -> Iterator[Action]:
     for consumer in claim.status.reserved_for:
         pod: Pod | None = env.caches[POD].get(f"{claim.metadata.namespace}/{consumer.name}")
         if pod is None or pod.metadata.uid != consumer.uid or not pod.active:
             continue
         if pod.spec.node_name and claim.metadata.key in resource_claim_keys(pod):
             meta = pod.metadata
-            yield mark(pod, _WHY, env.now)
+            yield disruption_target_patch(pod, _WHY, env.now)
             yield normal(POD, meta, "DeviceTaintManagerEviction", "Marking for deletion")
             yield Delete(POD, meta.namespace, meta.name, meta.uid)

@@ -29,18 +29,18 @@ from wherry.controllers.endpoints.slices import (
     FEWEST_PODS,
     HEADLESS,
     INDICES,
-    PodMemo,
+    PerPodCache,
     PortSet,
-    addresses_of,
-    eligible,
-    families_of,
-    hostname_of,
+    can_be_endpoint,
+    endpoint_hostname,
     is_headless,
+    pod_ips,
     pod_reference,
     pod_service_keys,
-    ports_of,
     ports_to_json,
+    resolve_ports,
     selected_pods,
+    service_ip_families,
 )
 from wherry.controllers.live import BEHIND
 from wherry.controllers.views import Endpoints, EndpointSubset
@@ -54,7 +54,7 @@ MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
 
 
-class _Entry(NamedTuple):
+class _PodAddress(NamedTuple):
     order: tuple[str, str]
     ports: PortSet
     ready: bool
@@ -65,7 +65,7 @@ def reconcile(
     service: Service,
     pods: Iterable[Pod],
     have: Endpoints | None,
-    memo: PodMemo[_Entry | None] | None = None,
+    memo: PerPodCache[_PodAddress | None] | None = None,
 ) -> list[Action]:
     """Return the actions that create or update the Endpoints object of a Service.
 
@@ -75,7 +75,9 @@ def reconcile(
         have: The existing Endpoints object, None if there is none yet.
         memo: Per-pod results of the last pass; they change the speed, not the decision.
     """
-    subsets, truncated = _subsets((memo or PodMemo()).map(_entry, service, list(pods)))
+    subsets, truncated = _build_subsets(
+        (memo or PerPodCache()).map(_pod_address_entry, service, list(pods))
+    )
     labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
     labels[MANAGED_BY] = _MANAGER
     if is_headless(service):
@@ -116,23 +118,23 @@ def reconcile(
     ]
 
 
-def _comparable(subset: Json) -> Json:
+def _normalize_subset(subset: Json) -> Json:
     return {key: value for key, value in subset.items() if value}
 
 
-def _entry(service: Service, pod: Pod) -> _Entry | None:
+def _pod_address_entry(service: Service, pod: Pod) -> _PodAddress | None:
     everybody = service.spec.publish_not_ready_addresses
-    if not eligible(pod) or (pod.metadata.deleting and not everybody):
+    if not can_be_endpoint(pod) or (pod.metadata.deleting and not everybody):
         return None
-    ports, family = ports_of(service, pod), families_of(service)[0]
-    ip = next((ip for ip in addresses_of(pod) if family_of(ip) == family), "")
+    ports, family = resolve_ports(service, pod), service_ip_families(service)[0]
+    ip = next((ip for ip in pod_ips(pod) if family_of(ip) == family), "")
     if not ip or (service.spec.ports and not ports):
         return None
     order = (pod.status.pod_ip, pod.metadata.uid)
-    return _Entry(order, ports, everybody or pod.ready, _address(service, pod, ip))
+    return _PodAddress(order, ports, everybody or pod.ready, _endpoint_address(service, pod, ip))
 
 
-def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
+def _build_subsets(entries: Iterable[_PodAddress | None]) -> tuple[list[Json], bool]:
     """Return the Endpoints' `subsets`, and whether they were truncated to 1000 addresses."""
     listed = sorted(filter(None, entries), key=lambda entry: entry.order)
     groups: dict[PortSet, tuple[list[Json], list[Json]]] = {}
@@ -140,11 +142,11 @@ def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
         ready, not_ready = groups.setdefault(entry.ports, ([], []))
         (ready if entry.ready else not_ready).append(entry.address)
     subsets = [
-        _comparable(
+        _normalize_subset(
             {
                 "addresses": ready,
                 "notReadyAddresses": not_ready,
-                "ports": [_without_empty(p) for p in ports_to_json(ports)],
+                "ports": [_without_empty_fields(p) for p in ports_to_json(ports)],
             }
         )
         for ports, (ready, not_ready) in sorted(groups.items())
@@ -152,14 +154,14 @@ def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
     return subsets, len(listed) > MAX_ADDRESSES
 
 
-def _without_empty(port: Json) -> Json:
+def _without_empty_fields(port: Json) -> Json:
     return {key: value for key, value in port.items() if value != ""}
 
 
-def _address(service: Service, pod: Pod, ip: str) -> Json:
+def _endpoint_address(service: Service, pod: Pod, ip: str) -> Json:
     full = {
         "ip": ip,
-        "hostname": hostname_of(service, pod),
+        "hostname": endpoint_hostname(service, pod),
         "nodeName": pod.spec.node_name,
         "targetRef": pod_reference(pod),
     }
@@ -178,7 +180,7 @@ class EndpointsController:
             Source(ENDPOINTS, own_key),
         )
         self.indices = INDICES
-        self._memos: dict[str, PodMemo[_Entry | None]] = {}
+        self._memos: dict[str, PerPodCache[_PodAddress | None]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Update the Endpoints of the Service `key`.
@@ -187,7 +189,7 @@ class EndpointsController:
         """
         if not env.current:
             return Result()
-        memo = self._memos.pop(key, None) or PodMemo()
+        memo = self._memos.pop(key, None) or PerPodCache()
         have: Endpoints | None = env.caches[ENDPOINTS].get(key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:

@@ -60,7 +60,7 @@ def reconcile(endpoints: Endpoints, slices: Sequence[EndpointSlice]) -> list[Act
 
     `slices` are the EndpointSlices that mirror it already.
     """
-    wanted, left_out = _wanted(endpoints)
+    wanted, left_out = _desired_endpoints(endpoints)
     actions: list[Action] = []
     have: dict[Group, list[EndpointSlice]] = {}
     for each in sorted(slices, key=lambda s: s.metadata.name):
@@ -70,9 +70,9 @@ def reconcile(endpoints: Endpoints, slices: Sequence[EndpointSlice]) -> list[Act
         parts = [all_[at : at + MAX_ENDPOINTS] for at in range(0, len(all_), MAX_ENDPOINTS)]
         old = have.get(group, [])
         for part, slice_ in zip(parts, old, strict=False):
-            actions += _update(endpoints, part, slice_)
-        actions += [_create(endpoints, group, part) for part in parts[len(old) :]]
-        actions += _delete(old[len(parts) :])
+            actions += _update_slice_patches(endpoints, part, slice_)
+        actions += [_create_slice_action(endpoints, group, part) for part in parts[len(old) :]]
+        actions += _delete_slice_actions(old[len(parts) :])
     if actions and left_out:
         message = (
             f"A max of {MAX_ADDRESSES} addresses can be mirrored to EndpointSlices per Endpoints "
@@ -83,7 +83,7 @@ def reconcile(endpoints: Endpoints, slices: Sequence[EndpointSlice]) -> list[Act
     return actions
 
 
-def _wanted(endpoints: Endpoints) -> tuple[dict[Group, list[Json]], int]:
+def _desired_endpoints(endpoints: Endpoints) -> tuple[dict[Group, list[Json]], int]:
     """Return the endpoints to mirror by (family, ports), and the number over the limit."""
     found: dict[Group, dict[str, Json]] = {}
     for subset in endpoints.subsets:
@@ -92,7 +92,7 @@ def _wanted(endpoints: Endpoints) -> tuple[dict[Group, list[Json]], int]:
             for address in addresses:
                 ip = ipaddress.ip_address(address.ip)
                 group = found.setdefault((f"IPv{ip.version}", ports), {})
-                group[str(ip)] = _endpoint(str(ip), address, ready=ready)
+                group[str(ip)] = _build_endpoint(str(ip), address, ready=ready)
     kept = {
         group: [each for _, each in sorted(by_ip.items())][:MAX_ADDRESSES]
         for group, by_ip in found.items()
@@ -100,7 +100,7 @@ def _wanted(endpoints: Endpoints) -> tuple[dict[Group, list[Json]], int]:
     return kept, sum(map(len, found.values())) - sum(map(len, kept.values()))
 
 
-def _endpoint(ip: str, address: EndpointAddress, *, ready: bool) -> Json:
+def _build_endpoint(ip: str, address: EndpointAddress, *, ready: bool) -> Json:
     more = {
         "hostname": address.hostname,
         "nodeName": address.node_name,
@@ -110,20 +110,22 @@ def _endpoint(ip: str, address: EndpointAddress, *, ready: bool) -> Json:
     return {"addresses": [ip], "conditions": conditions} | {k: v for k, v in more.items() if v}
 
 
-def _create(endpoints: Endpoints, group: Group, part: list[Json]) -> Create:
+def _create_slice_action(endpoints: Endpoints, group: Group, part: list[Json]) -> Create:
     meta, (family, ports) = endpoints.metadata, group
     metadata = {
         "generateName": f"{meta.name}-",
-        "labels": _labels(endpoints),
-        "annotations": _annotations(endpoints),
+        "labels": _slice_labels(endpoints),
+        "annotations": _slice_annotations(endpoints),
         "ownerReferences": [controller_reference(ENDPOINTS, meta)],
     }
     body = {"addressType": family, "endpoints": part, "ports": [to_dict(port) for port in ports]}
     return Create(ENDPOINT_SLICE, meta.namespace, {"metadata": metadata, **body})
 
 
-def _update(endpoints: Endpoints, part: list[Json], old: EndpointSlice) -> Sequence[Patch]:
-    was, labels, annotations = old.metadata, _labels(endpoints), _annotations(endpoints)
+def _update_slice_patches(
+    endpoints: Endpoints, part: list[Json], old: EndpointSlice
+) -> Sequence[Patch]:
+    was, labels, annotations = old.metadata, _slice_labels(endpoints), _slice_annotations(endpoints)
     same = msgspec.convert(part, list[SliceEndpoint]) == old.endpoints
     if same and (labels, annotations) == (was.labels, was.annotations):
         return ()
@@ -143,28 +145,28 @@ def _update(endpoints: Endpoints, part: list[Json], old: EndpointSlice) -> Seque
     )
 
 
-def _delete(slices: Iterable[EndpointSlice]) -> list[Delete]:
+def _delete_slice_actions(slices: Iterable[EndpointSlice]) -> list[Delete]:
     gone = [slice_.metadata for slice_ in slices if not slice_.metadata.deleting]
     return [Delete(ENDPOINT_SLICE, meta.namespace, meta.name, meta.uid) for meta in gone]
 
 
-def _labels(endpoints: Endpoints) -> dict[str, str]:
+def _slice_labels(endpoints: Endpoints) -> dict[str, str]:
     meta = endpoints.metadata
     return {**meta.labels, SERVICE_NAME_LABEL: meta.name, MANAGED_BY: MANAGER}
 
 
-def _annotations(endpoints: Endpoints) -> dict[str, str]:
+def _slice_annotations(endpoints: Endpoints) -> dict[str, str]:
     return {k: v for k, v in endpoints.metadata.annotations.items() if k not in _NOT_COPIED}
 
 
-def _is_mirrored(endpoints: Endpoints, service: Service | None) -> bool:
+def _should_mirror(endpoints: Endpoints, service: Service | None) -> bool:
     if service is None or service.spec.selector:
         return False
     meta = endpoints.metadata
     return meta.labels.get(SKIP) != "true" and _LEADER not in meta.annotations
 
 
-def _index(slice_: EndpointSlice) -> Sequence[str]:
+def _mirrored_endpoints_index(slice_: EndpointSlice) -> Sequence[str]:
     """Return the key of the Endpoints that the slice mirrors; none for another manager's slice."""
     labels, namespace = slice_.metadata.labels, slice_.metadata.namespace
     mine = labels.get(MANAGED_BY) == MANAGER and SERVICE_NAME_LABEL in labels
@@ -172,7 +174,12 @@ def _index(slice_: EndpointSlice) -> Sequence[str]:
 
 
 def _slice_keys(_caches: Caches, old: EndpointSlice | None, new: EndpointSlice | None) -> set[str]:
-    return {key for slice_ in (old, new) if slice_ is not None for key in _index(slice_)}
+    return {
+        key
+        for slice_ in (old, new)
+        if slice_ is not None
+        for key in _mirrored_endpoints_index(slice_)
+    }
 
 
 class EndpointSliceMirroringController:
@@ -184,7 +191,7 @@ class EndpointSliceMirroringController:
         Source(SERVICE, own_key),
         Source(ENDPOINT_SLICE, _slice_keys),
     )
-    indices = (Index(ENDPOINT_SLICE, _MIRRORED, _index),)
+    indices = (Index(ENDPOINT_SLICE, _MIRRORED, _mirrored_endpoints_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Mirror the Endpoints `key` into EndpointSlices, or delete slices no longer wanted."""
@@ -193,6 +200,6 @@ class EndpointSliceMirroringController:
         slices: Sequence[EndpointSlice] = env.caches[ENDPOINT_SLICE].by_index(_MIRRORED, key)
         endpoints: Endpoints | None = env.caches[ENDPOINTS].get(key)
         service = env.caches[SERVICE].get(key)
-        if endpoints is None or not _is_mirrored(endpoints, service):
-            return Result(_delete(slices))
+        if endpoints is None or not _should_mirror(endpoints, service):
+            return Result(_delete_slice_actions(slices))
         return Result(() if endpoints.metadata.deleting else reconcile(endpoints, slices))

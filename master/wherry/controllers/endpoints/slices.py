@@ -41,14 +41,14 @@ from wherry.control.framework import (
 from wherry.control.guarded import delete
 from wherry.controllers.endpoints.topology_hints import (
     ZONE,
-    add_by_cpu,
-    add_near,
-    is_auto,
-    zone_shares,
+    add_hints_by_cpu_share,
+    add_traffic_distribution_hints,
+    is_topology_mode_auto,
+    zone_cpu_shares,
 )
 from wherry.controllers.live import BEHIND
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
-from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
+from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
 
 MAX_ENDPOINTS: Final = 100
 """The most endpoints in one EndpointSlice (`--max-endpoints-per-slice`)."""
@@ -67,7 +67,7 @@ FEWEST_PODS: Final = 100
 """Endpoints are cached per pod only for Services with at least this many pods."""
 
 
-class PodMemo(Generic[T]):
+class PerPodCache(Generic[T]):
     """Caches a function's result for each pod of a large Service, as few pods change per pass.
 
     Callers must not change the results.
@@ -93,7 +93,7 @@ class PodMemo(Generic[T]):
 
 
 @dataclass(slots=True)
-class _Slice:
+class _DesiredSlice:
     """A desired EndpointSlice; `old` is the existing slice, or None if it must be created."""
 
     family: str
@@ -113,7 +113,7 @@ def reconcile(
     slices: Sequence[EndpointSlice],
     *,
     shares: Mapping[str, float] | None = None,
-    memo: PodMemo[_Entries] | None = None,
+    memo: PerPodCache[_Entries] | None = None,
 ) -> list[Action]:
     """Decide which slices of a Service to create, change and delete.
 
@@ -125,17 +125,19 @@ def reconcile(
         shares: Each zone's share of all CPUs if the topology mode is Auto, otherwise None.
         memo: Per-pod results of the last pass; they change the speed, not the decision.
     """
-    wanted = _desired(service, (memo or PodMemo()).map(_entries, service, list(pods)), nodes)
+    wanted = _desired_endpoints(
+        service, (memo or PerPodCache()).map(_endpoints_for_pod, service, list(pods)), nodes
+    )
     living = [s for s in slices if not s.metadata.deleting]
-    placed = _place(wanted, living)
-    _reuse(placed, living)
+    placed = _assign_to_slices(wanted, living)
+    _reuse_obsolete_slices(placed, living)
     told = _add_hints(service, placed, shares)
     actions: list[Action] = []
     for item in placed:
         if item.old is None:
-            actions.append(_create(service, item))
-        elif _changed(service, item, item.old):
-            actions.append(_patch(service, item, item.old))
+            actions.append(_create_slice_action(service, item))
+        elif _slice_needs_update(service, item, item.old):
+            actions.append(_update_slice_patch(service, item, item.old))
     kept = {item.name for item in placed}
     actions += [
         Delete(ENDPOINT_SLICE, s.metadata.namespace, s.metadata.name, s.metadata.uid)
@@ -146,11 +148,11 @@ def reconcile(
 
 
 def _add_hints(
-    service: Service, placed: Sequence[_Slice], shares: Mapping[str, float] | None
+    service: Service, placed: Sequence[_DesiredSlice], shares: Mapping[str, float] | None
 ) -> list[Emit]:
     """Add topology hints to the endpoints in `placed`; return TopologyAwareHints Events."""
     if shares is None:
-        add_near(service, (e for item in placed for e in item.endpoints))
+        add_traffic_distribution_hints(service, (e for item in placed for e in item.endpoints))
         return []
     told = []
     for family in sorted({item.family for item in placed}):
@@ -160,7 +162,7 @@ def _add_hints(
             if item.family == family
         }
         slices = [(i.endpoints, old[id(i)]) for i in placed if i.family == family]
-        why = add_by_cpu(slices, shares)
+        why = add_hints_by_cpu_share(slices, shares)
         had = any("hints" in e for endpoints in old.values() for e in endpoints)
         if why or not had:
             what, type_ = ("Disabled", "Warning") if why else ("Enabled", "Normal")
@@ -170,34 +172,38 @@ def _add_hints(
     return told
 
 
-def eligible(pod: Pod) -> bool:
+def can_be_endpoint(pod: Pod) -> bool:
     """Tell whether a pod can be an endpoint: it has an IP address and has not finished."""
     return bool(pod.status.pod_ip) and not pod.finished
 
 
-def addresses_of(pod: Pod) -> list[str]:
+def pod_ips(pod: Pod) -> list[str]:
     """Return the pod's IP addresses, one for each IP family."""
     return [p.ip for p in pod.status.pod_ips if p.ip] or [pod.status.pod_ip]
 
 
-def families_of(service: Service) -> Sequence[str]:
+def service_ip_families(service: Service) -> Sequence[str]:
     """Return the Service's IP families, the primary one first."""
     spec = service.spec
     return spec.ip_families or [family_of(ip) for ip in spec.cluster_ips] or [IPV4]
 
 
-def ports_of(service: Service, pod: Pod) -> PortSet:
+def resolve_ports(service: Service, pod: Pod) -> PortSet:
     """Resolve the Service's ports for one pod; a named port that the pod lacks is left out."""
     found = []
     for port in service.spec.ports:
         target = port.port if port.target_port in (None, "", 0) else port.target_port
-        number = target if isinstance(target, int) else _named_port(pod, str(target), port.protocol)
+        number = (
+            target
+            if isinstance(target, int)
+            else _resolve_named_port(pod, str(target), port.protocol)
+        )
         if number is not None:
             found.append((port.name, port.protocol, number, port.app_protocol or ""))
     return tuple(found)
 
 
-def _named_port(pod: Pod, name: str, protocol: str) -> int | None:
+def _resolve_named_port(pod: Pod, name: str, protocol: str) -> int | None:
     if name.isdigit():
         return int(name)
     sidecars = (c for c in pod.spec.init_containers if c.restart_policy == "Always")
@@ -213,7 +219,7 @@ def is_headless(service: Service) -> bool:
     return service.spec.cluster_ip == "None"
 
 
-def hostname_of(service: Service, pod: Pod) -> str:
+def endpoint_hostname(service: Service, pod: Pod) -> str:
     """Return the pod's `spec.hostname` if its `subdomain` is the Service's name, otherwise ""."""
     spec, same = pod.spec, pod.metadata.namespace == service.metadata.namespace
     return spec.hostname if same and spec.subdomain == service.metadata.name else ""
@@ -225,23 +231,23 @@ def pod_reference(pod: Pod) -> Json:
     return {"kind": "Pod", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid}
 
 
-def _entries(service: Service, pod: Pod) -> _Entries:
-    ports = ports_of(service, pod)
+def _endpoints_for_pod(service: Service, pod: Pod) -> _Entries:
+    ports = resolve_ports(service, pod)
     # Below a headless Service a pod has its DNS records also without any of the named ports.
-    if not eligible(pod) or (service.spec.ports and not ports and not is_headless(service)):
+    if not can_be_endpoint(pod) or (service.spec.ports and not ports and not is_headless(service)):
         return []
     return [
-        ((family, ports), _endpoint(service, pod, address))
-        for address in addresses_of(pod)
-        if (family := family_of(address)) in families_of(service)
+        ((family, ports), _build_endpoint(service, pod, address))
+        for address in pod_ips(pod)
+        if (family := family_of(address)) in service_ip_families(service)
     ]
 
 
-def _desired(
+def _desired_endpoints(
     service: Service, entries: Iterable[_Entries], nodes: Mapping[str, Node]
 ) -> dict[tuple[str, PortSet], dict[str, Json]]:
     """Return endpoints by (address family, ports) and then by pod uid."""
-    families = families_of(service)
+    families = service_ip_families(service)
     zones = {name: node.metadata.labels.get(ZONE) for name, node in nodes.items()}
     wanted: dict[tuple[str, PortSet], dict[str, Json]] = defaultdict(dict)
     for group, shared in chain.from_iterable(entries):
@@ -255,7 +261,7 @@ def _desired(
     return wanted
 
 
-def _endpoint(service: Service, pod: Pod, address: str) -> Json:
+def _build_endpoint(service: Service, pod: Pod, address: str) -> Json:
     terminating = pod.metadata.deleting
     ready = service.spec.publish_not_ready_addresses or (pod.ready and not terminating)
     endpoint: Json = {
@@ -265,40 +271,46 @@ def _endpoint(service: Service, pod: Pod, address: str) -> Json:
     }
     if pod.spec.node_name:
         endpoint["nodeName"] = pod.spec.node_name
-    if hostname := hostname_of(service, pod):
+    if hostname := endpoint_hostname(service, pod):
         endpoint["hostname"] = hostname
     return endpoint
 
 
-def _place(
+def _assign_to_slices(
     wanted: dict[tuple[str, PortSet], dict[str, Json]], slices: Sequence[EndpointSlice]
-) -> list[_Slice]:
+) -> list[_DesiredSlice]:
     """Assign endpoints to slices: placed endpoints stay, new ones fill the slices with room.
 
     Slices that change anyway are filled first, so that the fewest are written.
     """
-    placed: list[_Slice] = []
+    placed: list[_DesiredSlice] = []
     for (family, ports), endpoints in sorted(wanted.items(), key=lambda item: item[0]):
         mine = [s for s in slices if s.address_type == family and _ports_of_slice(s) == ports]
         left = dict(endpoints)
-        group: list[_Slice] = []
+        group: list[_DesiredSlice] = []
         for old in sorted(mine, key=lambda s: s.metadata.name):
             uids = [e.target_ref.uid for e in old.endpoints if e.target_ref is not None]
             stay = [left.pop(uid) for uid in uids if uid in left]
-            group.append(_Slice(family, ports, old, stay))
+            group.append(_DesiredSlice(family, ports, old, stay))
         new = [left[uid] for uid in sorted(left)]
-        for item in sorted(group, key=_unchanged_and_full):
+        for item in sorted(group, key=_fill_order_key):
             room = MAX_ENDPOINTS - len(item.endpoints)
             item.endpoints += new[:room]
             new = new[room:]
         while new:
-            group.append(_Slice(family, ports, None, new[:MAX_ENDPOINTS]))
+            group.append(_DesiredSlice(family, ports, None, new[:MAX_ENDPOINTS]))
             new = new[MAX_ENDPOINTS:]
-        placed += [item for item in group if item.endpoints] or group[:1] or [_Slice(family, ports)]
+        placed += (
+            [item for item in group if item.endpoints]
+            or group[:1]
+            or [_DesiredSlice(family, ports)]
+        )
     return placed
 
 
-def _reuse(placed: Sequence[_Slice], slices: Sequence[EndpointSlice]) -> None:
+def _reuse_obsolete_slices(
+    placed: Sequence[_DesiredSlice], slices: Sequence[EndpointSlice]
+) -> None:
     """Let each new slice in `placed` take over an existing slice that would be deleted.
 
     One update replaces a creation and a deletion, so that no reader sees both slices or neither.
@@ -311,7 +323,7 @@ def _reuse(placed: Sequence[_Slice], slices: Sequence[EndpointSlice]) -> None:
                 break
 
 
-def _unchanged_and_full(item: _Slice) -> tuple[bool, int]:
+def _fill_order_key(item: _DesiredSlice) -> tuple[bool, int]:
     unchanged = item.old is not None and len(item.old.endpoints) == len(item.endpoints)
     return unchanged, -len(item.endpoints)
 
@@ -322,15 +334,15 @@ def _ports_of_slice(slice_: EndpointSlice) -> PortSet:
     )
 
 
-def _changed(service: Service, item: _Slice, old: EndpointSlice) -> bool:
+def _slice_needs_update(service: Service, item: _DesiredSlice, old: EndpointSlice) -> bool:
     if _ports_of_slice(old) != item.ports:
         return True
     if old.endpoints != msgspec.convert(item.endpoints, list[SliceEndpoint]):
         return True
-    return _labels(service) != old.metadata.labels
+    return _slice_labels(service) != old.metadata.labels
 
 
-def _labels(service: Service) -> dict[str, str]:
+def _slice_labels(service: Service) -> dict[str, str]:
     labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
     labels |= {MANAGED_BY: MANAGER, SERVICE_NAME_LABEL: service.metadata.name}
     return {**labels, HEADLESS: ""} if is_headless(service) else labels
@@ -344,7 +356,7 @@ def ports_to_json(ports: PortSet) -> list[Json]:
     ]
 
 
-def _create(service: Service, item: _Slice) -> Create:
+def _create_slice_action(service: Service, item: _DesiredSlice) -> Create:
     meta = service.metadata
     body = {
         "apiVersion": ENDPOINT_SLICE.api_version,
@@ -352,7 +364,7 @@ def _create(service: Service, item: _Slice) -> Create:
         "metadata": {
             "generateName": f"{meta.name}-",
             "namespace": meta.namespace,
-            "labels": _labels(service),
+            "labels": _slice_labels(service),
             "ownerReferences": [controller_reference(SERVICE, meta)],
         },
         "addressType": item.family,
@@ -362,10 +374,10 @@ def _create(service: Service, item: _Slice) -> Create:
     return Create(ENDPOINT_SLICE, meta.namespace, body)
 
 
-def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
+def _update_slice_patch(service: Service, item: _DesiredSlice, old: EndpointSlice) -> Patch:
     """Return the patch that updates the EndpointSlice `old`, guarded by its resourceVersion."""
     body = {
-        "metadata": {"labels": {**dict.fromkeys(old.metadata.labels), **_labels(service)}},
+        "metadata": {"labels": {**dict.fromkeys(old.metadata.labels), **_slice_labels(service)}},
         "endpoints": item.endpoints,
         "ports": ports_to_json(item.ports),
     }
@@ -385,7 +397,11 @@ def pod_service_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[st
 
     Return none if the change does not affect the pod's endpoints.
     """
-    if old is not None and new is not None and _looks(old) == _looks(new):
+    if (
+        old is not None
+        and new is not None
+        and _endpoint_relevant_fields(old) == _endpoint_relevant_fields(new)
+    ):
         return set()
     found: set[str] = set()
     for pod in (old, new):
@@ -398,7 +414,7 @@ def pod_service_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[st
     return found
 
 
-def _looks(pod: Pod) -> tuple[Any, ...]:
+def _endpoint_relevant_fields(pod: Pod) -> tuple[Any, ...]:
     """Return the fields of a pod from which its endpoints are computed."""
     return (
         pod.metadata.uid,
@@ -429,17 +445,17 @@ def _slice_keys(_caches: Caches, old: EndpointSlice | None, new: EndpointSlice |
     return {
         f"{s.metadata.namespace}/{s.metadata.labels[SERVICE_NAME_LABEL]}"
         for s in (old, new)
-        if s is not None and s.metadata.labels.get(MANAGED_BY) == MANAGER and _service_of(s)
+        if s is not None and s.metadata.labels.get(MANAGED_BY) == MANAGER and _service_name_label(s)
     }
 
 
-def _service_of(slice_: EndpointSlice) -> str:
+def _service_name_label(slice_: EndpointSlice) -> str:
     return slice_.metadata.labels.get(SERVICE_NAME_LABEL, "")
 
 
 def _service_index(slice_: EndpointSlice) -> tuple[str, ...]:
-    mine = slice_.metadata.labels.get(MANAGED_BY) == MANAGER and _service_of(slice_)
-    return (f"{slice_.metadata.namespace}/{_service_of(slice_)}",) if mine else ()
+    mine = slice_.metadata.labels.get(MANAGED_BY) == MANAGER and _service_name_label(slice_)
+    return (f"{slice_.metadata.namespace}/{_service_name_label(slice_)}",) if mine else ()
 
 
 def _zone_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
@@ -448,14 +464,14 @@ def _zone_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
     A new zone affects all Services with a selector; new CPU capacity or readiness affects those
     with topology mode Auto.
     """
-    before, after = (_capacity(node) if node is not None else None for node in (old, new))
+    before, after = (_node_zone_capacity(node) if node is not None else None for node in (old, new))
     if before == after:
         return set()
     moved = (before and before[0]) != (after and after[0])
     return {
         s.metadata.key
         for s in caches[SERVICE].values()
-        if s.spec.selector and (moved or is_auto(s))
+        if s.spec.selector and (moved or is_topology_mode_auto(s))
     }
 
 
@@ -468,9 +484,9 @@ def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
     return {key for pod in pods for key in pod_service_keys(caches, None, pod)}
 
 
-def _capacity(node: Node) -> tuple[str | None, bool, str]:
+def _node_zone_capacity(node: Node) -> tuple[str | None, bool, str]:
     cpu = node.status.allocatable.get("cpu", "")
-    return node.metadata.labels.get(ZONE), node_ready(node), cpu
+    return node.metadata.labels.get(ZONE), is_node_ready(node), cpu
 
 
 class EndpointSliceController:
@@ -491,13 +507,13 @@ class EndpointSliceController:
             Index(ENDPOINT_SLICE, SERVICE_NAME_LABEL, _service_index),
             Index(POD, NODE_INDEX, node_name_index),
         )
-        self._memos: dict[str, PodMemo[_Entries]] = {}
+        self._memos: dict[str, PerPodCache[_Entries]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Update the EndpointSlices of the Service `key`, or delete them if it is gone."""
         if not env.current:
             return Result()
-        memo = self._memos.pop(key, None) or PodMemo()
+        memo = self._memos.pop(key, None) or PerPodCache()
         slices = env.caches[ENDPOINT_SLICE].by_index(SERVICE_NAME_LABEL, key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:
@@ -518,5 +534,7 @@ class EndpointSliceController:
         deleted = names - nodes.keys() - {""}
         if deleted and not service.spec.publish_not_ready_addresses:
             pods = [p for p in pods if p.spec.node_name not in deleted]
-        shares = zone_shares(env.caches[NODE].values()) if is_auto(service) else None
+        shares = (
+            zone_cpu_shares(env.caches[NODE].values()) if is_topology_mode_auto(service) else None
+        )
         return Result(reconcile(service, pods, nodes, slices, shares=shares, memo=memo))

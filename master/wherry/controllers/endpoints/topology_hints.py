@@ -21,7 +21,7 @@ from typing import Final
 from wherry.api import Json
 from wherry.api.objects import Node, Service
 from wherry.api.quantity import cpu_millicores
-from wherry.controllers.workload.nodes import node_ready
+from wherry.controllers.workload.nodes import is_node_ready
 
 ZONE: Final = "topology.kubernetes.io/zone"
 _ANNOTATIONS: Final = (
@@ -42,7 +42,7 @@ _OVERLOADED: Final = "Unable to allocate minimum required endpoints to each zone
 
 
 @dataclass(frozen=True, slots=True)
-class Allocation:
+class ZoneAllocation:
     """The least, most and ideal number of a Service's endpoints to hint to one zone."""
 
     minimum: int
@@ -50,7 +50,7 @@ class Allocation:
     desired: float
 
 
-def is_auto(service: Service) -> bool:
+def is_topology_mode_auto(service: Service) -> bool:
     """Tell whether the Service's topology mode annotation is Auto.
 
     The older `topology-aware-hints` takes precedence over `topology-mode`.
@@ -60,12 +60,12 @@ def is_auto(service: Service) -> bool:
     return value in ("Auto", "auto")
 
 
-def add_near(service: Service, endpoints: Iterable[Json]) -> None:
+def add_traffic_distribution_hints(service: Service, endpoints: Iterable[Json]) -> None:
     """Add the hints that `trafficDistribution` asks for."""
     distribution = service.spec.traffic_distribution
     if distribution not in _CLOSE:
         return
-    for endpoint in filter(_ready, endpoints):
+    for endpoint in filter(_is_endpoint_ready, endpoints):
         hints = {}
         if "zone" in endpoint:
             hints["forZones"] = [{"name": endpoint["zone"]}]
@@ -75,7 +75,7 @@ def add_near(service: Service, endpoints: Iterable[Json]) -> None:
             endpoint["hints"] = hints
 
 
-def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
+def zone_cpu_shares(nodes: Iterable[Node]) -> dict[str, float]:
     """Return each zone's fraction of the allocatable CPU of ready nodes, masters excluded.
 
     Return {} if a node lacks a zone or CPU, or if there is only one zone.
@@ -83,7 +83,7 @@ def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
     cores: Counter[str] = Counter()
     for node in nodes:
         labels = node.metadata.labels
-        if not node_ready(node) or any(label in labels for label in _MASTER_LABELS):
+        if not is_node_ready(node) or any(label in labels for label in _MASTER_LABELS):
             continue
         zone, cpu = labels.get(ZONE), cpu_millicores(node.status.allocatable.get("cpu", "0"))
         if not zone or not cpu:
@@ -92,7 +92,7 @@ def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
     return {zone: cpu / cores.total() for zone, cpu in cores.items()} if len(cores) > 1 else {}
 
 
-def allocate(count: int, shares: Mapping[str, float]) -> dict[str, Allocation] | str:
+def allocate_to_zones(count: int, shares: Mapping[str, float]) -> dict[str, ZoneAllocation] | str:
     """Divide `count` endpoints among zones by CPU share, or return upstream's error message."""
     if not shares:
         return _FEW_NODES
@@ -104,12 +104,12 @@ def allocate(count: int, shares: Mapping[str, float]) -> dict[str, Allocation] |
     if spare < 0:
         return f"{_OVERLOADED} {counts}"
     return {
-        zone: Allocation(least[zone], least[zone] + spare, max(share * count, least[zone]))
+        zone: ZoneAllocation(least[zone], least[zone] + spare, max(share * count, least[zone]))
         for zone, share in shares.items()
     }
 
 
-def add_by_cpu(
+def add_hints_by_cpu_share(
     slices: Sequence[tuple[Sequence[Json], Sequence[Json]]], shares: Mapping[str, float]
 ) -> str:
     """Add zone hints to endpoints by CPU share; return "" or the reason why none were added.
@@ -117,10 +117,10 @@ def add_by_cpu(
     Args:
         slices: The endpoints of each slice, and what the slice has now. One that changes in nothing
             else keeps its hints if they still fit, because every proxy reads each slice that changes.
-        shares: See `zone_shares`.
+        shares: See `zone_cpu_shares`.
     """
-    ready = [[e for e in new if _ready(e)] for new, _ in slices]
-    allocations = allocate(sum(map(len, ready)), shares)
+    ready = [[e for e in new if _is_endpoint_ready(e)] for new, _ in slices]
+    allocations = allocate_to_zones(sum(map(len, ready)), shares)
     if isinstance(allocations, str):
         return allocations
     if any("zone" not in e for each in ready for e in each):
@@ -128,13 +128,13 @@ def add_by_cpu(
     given: Counter[str] = Counter()
     free: list[Json] = []
     for endpoints, (new, old) in zip(ready, slices, strict=True):
-        kept = _kept(new, old, given, allocations)
+        kept = _reusable_hints(new, old, given, allocations)
         for endpoint in endpoints:
             zone = kept.get(endpoint["addresses"][0]) or endpoint["zone"]
             endpoint["hints"] = {"forZones": [{"name": zone}]}
             given[zone] += 1
         free += [] if kept else endpoints
-    gives, gets = _moves(allocations, given)
+    gives, gets = _rebalance_hints(allocations, given)
     for endpoint in free:
         zone = endpoint["zone"]
         if gives[zone] and gets:
@@ -143,15 +143,15 @@ def add_by_cpu(
     return ""
 
 
-def _ready(endpoint: Json) -> bool:
+def _is_endpoint_ready(endpoint: Json) -> bool:
     return bool(endpoint["conditions"]["ready"])
 
 
-def _kept(
+def _reusable_hints(
     new: Sequence[Json],
     old: Sequence[Json],
     given: Mapping[str, int],
-    allocations: Mapping[str, Allocation],
+    allocations: Mapping[str, ZoneAllocation],
 ) -> dict[str, str]:
     """Return a slice's existing zone hints by address if they can be kept, otherwise {}.
 
@@ -161,7 +161,7 @@ def _kept(
     if [{k: v for k, v in e.items() if k != "hints"} for e in old] != list(new):
         return {}
     zones: dict[str, str] = {}
-    for endpoint in filter(_ready, old):
+    for endpoint in filter(_is_endpoint_ready, old):
         named = endpoint.get("hints", {}).get("forZones") or [{"name": ""}]
         zones[endpoint["addresses"][0]] = named[0]["name"]
     for zone, count in Counter(zones.values()).items():
@@ -170,8 +170,8 @@ def _kept(
     return zones
 
 
-def _moves(
-    allocations: Mapping[str, Allocation], given: Mapping[str, int]
+def _rebalance_hints(
+    allocations: Mapping[str, ZoneAllocation], given: Mapping[str, int]
 ) -> tuple[dict[str, int], list[str]]:
     """Balance zone hints: return how many endpoints each zone gives up, and their new zones."""
     surplus = {

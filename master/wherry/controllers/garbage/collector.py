@@ -50,14 +50,14 @@ from wherry.control.framework import (
 )
 from wherry.controllers.aggregated_kinds import (
     AGGREGATED_KIND,
-    aggregated_kind,
-    discovered,
-    live_aggregated_apis,
+    fetch_aggregated_apis,
+    find_aggregated_kind,
+    kinds_served_by,
 )
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds, group_kind
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, group_kind, list_custom_kinds
 from wherry.controllers.garbage.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.live import BEHIND, live_custom_kinds
-from wherry.controllers.workload.ownership import without_owners
+from wherry.controllers.workload.ownership import remove_owners_patch
 from wherry.kinds.catalogue import KINDS
 
 _UNSEEN_S: Final = 30.0
@@ -104,28 +104,30 @@ def reconcile(
         dependents: The objects that name it as owner.
     """
     if meta.deleting:
-        return _going(kind, meta, dependents)
+        return _reconcile_terminating(kind, meta, dependents)
     states = list(zip(meta.owner_references, owners, strict=True))
     told: list[Action] = [
-        _misplaced(kind, meta, ref) for ref, state in states if state is OwnerState.ELSEWHERE
+        _invalid_owner_event(kind, meta, ref)
+        for ref, state in states
+        if state is OwnerState.ELSEWHERE
     ]
     gone = frozenset(ref.uid for ref, state in states if state is not OwnerState.SOLID)
     if not gone:
         return Result()
     if OwnerState.SOLID in owners:
-        return Result([*told, without_owners(kind, meta, gone)])
+        return Result([*told, remove_owners_patch(kind, meta, gone)])
     deletion = Delete(
         kind,
         meta.namespace,
         meta.name,
         meta.uid,
-        propagation=_propagation(meta, owners, dependents),
+        propagation=_propagation_policy(meta, owners, dependents),
         revision=meta.resource_version,
     )
     return Result([*told, deletion])
 
 
-def _propagation(
+def _propagation_policy(
     meta: ObjectMeta, owners: Sequence[OwnerState], dependents: Sequence[Dependent]
 ) -> str:
     """Return the propagationPolicy with which to delete an object whose owners are gone.
@@ -140,7 +142,7 @@ def _propagation(
     return "Foreground" if FOREGROUND in meta.finalizers else "Background"
 
 
-def _misplaced(kind: Kind, meta: ObjectMeta, ref: OwnerReference) -> Emit:
+def _invalid_owner_event(kind: Kind, meta: ObjectMeta, ref: OwnerReference) -> Emit:
     owner = (
         f"[{ref.api_version}/{ref.kind}, namespace: {meta.namespace}, name: {ref.name}, "
         f"uid: {ref.uid}]"
@@ -149,17 +151,17 @@ def _misplaced(kind: Kind, meta: ObjectMeta, ref: OwnerReference) -> Emit:
     return Emit(reference(kind, meta), "Warning", "OwnerRefInvalidNamespace", message)
 
 
-def _going(kind: Kind, meta: ObjectMeta, dependents: Sequence[Dependent]) -> Result:
+def _reconcile_terminating(kind: Kind, meta: ObjectMeta, dependents: Sequence[Dependent]) -> Result:
     if ORPHAN in meta.finalizers:
         uids = frozenset((meta.uid,))
-        patches = [without_owners(d.kind, d.meta, uids) for d in dependents]
-        return Result([*patches, _without_finalizer(kind, meta, ORPHAN)])
+        patches = [remove_owners_patch(d.kind, d.meta, uids) for d in dependents]
+        return Result([*patches, _remove_finalizer_patch(kind, meta, ORPHAN)])
     if FOREGROUND in meta.finalizers and not any(d.blocks for d in dependents):
-        return Result([_without_finalizer(kind, meta, FOREGROUND)])
+        return Result([_remove_finalizer_patch(kind, meta, FOREGROUND)])
     return Result()
 
 
-def _without_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
+def _remove_finalizer_patch(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
     kept = [f for f in meta.finalizers if f != finalizer]
     return Patch(
         kind,
@@ -171,36 +173,41 @@ def _without_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
     )
 
 
-def _waits(meta: ObjectMeta) -> bool:
+def _is_deleting_dependents(meta: ObjectMeta) -> bool:
     """Tell whether an object is terminating with the finalizer `foregroundDeletion`."""
     return meta.deleting and FOREGROUND in meta.finalizers
 
 
-def _blocks(meta: ObjectMeta, uid: str) -> bool:
+def _blocks_owner_deletion(meta: ObjectMeta, uid: str) -> bool:
     return any(r.uid == uid and r.block_owner_deletion for r in meta.owner_references)
 
 
-def _dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> list[Dependent]:
+def _cached_dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> list[Dependent]:
     return [
         Dependent(
             kind,
             meta,
-            _blocks(meta, owner.uid) and not _waits_for(caches, graph, meta, owner.uid),
+            _blocks_owner_deletion(meta, owner.uid)
+            and not _deletion_waits_for(caches, graph, meta, owner.uid),
         )
-        for kind, meta in graph.owned_by(caches, owner.uid)
+        for kind, meta in graph.dependents_of(caches, owner.uid)
     ]
 
 
-def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
+def _deletion_waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
     """Tell whether the foreground deletion of `first` waits, even indirectly, for object `uid`."""
     todo, seen = [first], {first.uid}
     while todo:
         meta = todo.pop()
-        if not _waits(meta):
+        if not _is_deleting_dependents(meta):
             continue
         if meta.uid == uid:
             return True
-        blocking = [m for _, m in graph.owned_by(caches, meta.uid) if _blocks(m, meta.uid)]
+        blocking = [
+            m
+            for _, m in graph.dependents_of(caches, meta.uid)
+            if _blocks_owner_deletion(m, meta.uid)
+        ]
         if any(dependent.uid == uid for dependent in blocking):
             return True
         todo += [dependent for dependent in blocking if dependent.uid not in seen]
@@ -208,17 +215,17 @@ def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -
     return False
 
 
-def _is_behind(caches: Caches, cached: Kind, kind: Kind, meta: ObjectMeta) -> bool:
+def _is_cache_behind(caches: Caches, cached: Kind, kind: Kind, meta: ObjectMeta) -> bool:
     """Tell whether the cache of kind `cached` may be older than the resourceVersion in `meta`.
 
     This is always assumed if `kind` is aggregated, since its resourceVersions are not comparable.
     """
-    elsewhere = aggregated_kind(caches, group_kind(kind.api_version, kind.kind)) is not None
+    elsewhere = find_aggregated_kind(caches, group_kind(kind.api_version, kind.kind)) is not None
     return elsewhere or caches[cached].revision < int(meta.resource_version)
 
 
 async def _knows_all_kinds(env: Environment, kind: Kind, meta: ObjectMeta) -> bool:
-    behind = _is_behind(env.caches, CUSTOM_RESOURCE_DEFINITION, kind, meta)
+    behind = _is_cache_behind(env.caches, CUSTOM_RESOURCE_DEFINITION, kind, meta)
     return not behind or await live_custom_kinds(env) is not None
 
 
@@ -230,8 +237,8 @@ async def _aggregated_objects(env: Environment, namespace: str) -> dict[Kind, Se
     A server that fails is skipped, as upstream: it would hold up every orphaning in the cluster.
     """
     found: dict[Kind, Sequence[Meta]] = {}
-    for each in discovered(await live_aggregated_apis(env)).values():
-        if each.served() and (each.kind.namespaced or not namespace):
+    for each in kinds_served_by(await fetch_aggregated_apis(env)).values():
+        if each.usable_kind() and (each.kind.namespaced or not namespace):
             with suppress(StatusError):
                 found[each.kind] = await env.fetch_all(each.kind, namespace)
     return found
@@ -254,12 +261,15 @@ class GarbageCollector:
         long back-off because an aggregated API was not available."""
         self._absent: dict[tuple[Kind, str, str, str], OwnerState] = {}
         self.sources = (
-            *(Source(kind, self._keys(kind)) for kind in (*self._kinds, EVERY_CUSTOM_KIND)),
+            *(
+                Source(kind, self._watch_handler(kind))
+                for kind in (*self._kinds, EVERY_CUSTOM_KIND)
+            ),
             Source(CUSTOM_RESOURCE_DEFINITION, lambda *_: sorted(self._unresolved)),
             Source(AGGREGATED_KIND, lambda *_: sorted(self._unresolved)),
         )
 
-    def _keys(self, kind: Kind) -> Keys:
+    def _watch_handler(self, kind: Kind) -> Keys:
         """Return the watch handler for `kind`, which updates the owner graph and returns keys.
 
         The keys to queue are the changed object, its dependents if it is being deleted, and the
@@ -267,22 +277,22 @@ class GarbageCollector:
         """
 
         def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-            if new is not None and not self._concerns(old, new):
+            if new is not None and not self._is_relevant_change(old, new):
                 return ()
-            self._graph.follow(kind, old, new)
-            key = self._graph.key(kind, new or old)
+            self._graph.update_object(kind, old, new)
+            key = self._graph.graph_key(kind, new or old)
             self._unresolved.discard(key)
             found = set() if new is None else {key}
-            for gone in self._gone_or_going(old, new):
+            for gone in self._deleted_or_terminating(old, new):
                 found.update(self._graph.keys_owned_by(gone.metadata.uid))
             for obj in (old, new):
-                found.update(self._waiting_owners(caches, obj) if obj is not None else ())
+                found.update(self._terminating_owner_keys(caches, obj) if obj is not None else ())
             return found
 
         return keys
 
     @staticmethod
-    def _concerns(old: Any, new: Any) -> bool:
+    def _is_relevant_change(old: Any, new: Any) -> bool:
         """Tell whether a change affects uid, ownerReferences, finalizers or deletion state."""
         if old is None:
             return bool(new.metadata.owner_references) or new.metadata.deleting
@@ -295,13 +305,13 @@ class GarbageCollector:
         )
 
     @staticmethod
-    def _gone_or_going(old: Any, new: Any) -> Iterable[Any]:
+    def _deleted_or_terminating(old: Any, new: Any) -> Iterable[Any]:
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
             yield old
         if new is not None and new.metadata.deleting:
             yield new
 
-    def _waiting_owners(self, caches: Caches, obj: Any) -> Iterable[str]:
+    def _terminating_owner_keys(self, caches: Caches, obj: Any) -> Iterable[str]:
         """Yield the keys of the terminating owners of `obj`, direct and indirect.
 
         Indirect owners are included because in an ownership cycle they also wait for `obj`.
@@ -310,18 +320,18 @@ class GarbageCollector:
         while todo:
             meta = todo.pop()
             for ref in meta.owner_references:
-                kind, owner = self._cached(caches, meta, ref)
+                kind, owner = self._find_cached_owner(caches, meta, ref)
                 if kind is None or owner is None or not owner.deleting or owner.uid in seen:
                     continue
                 seen.add(owner.uid)
                 todo.append(owner)
-                yield self._graph.key(kind, caches[kind].get(owner.key))
+                yield self._graph.graph_key(kind, caches[kind].get(owner.key))
 
-    def _cached(
+    def _find_cached_owner(
         self, caches: Caches, meta: ObjectMeta, ref: OwnerReference
     ) -> tuple[Kind | None, ObjectMeta | None]:
         """Return the kind and cached metadata of the owner `ref`; either is None if not cached."""
-        kind = self._graph.kind_of(caches, ref)
+        kind = self._graph.owner_kind(caches, ref)
         if kind is None or kind not in caches:
             return None, None
         prefix = f"{meta.namespace}/" if kind.namespaced else ""
@@ -337,50 +347,57 @@ class GarbageCollector:
         if found is None or not env.current:
             return Result()
         kind, meta = found[0], found[1].metadata
-        if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
+        if not all(self._graph.owner_kind(env.caches, ref) for ref in meta.owner_references):
             self._unresolved.add(key)
-        solid = all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references)
+        solid = all(self._owner_seems_alive(env.caches, meta, ref) for ref in meta.owner_references)
         if (meta.deleting or not solid) and env.caches[AGGREGATED_KIND].values():
             self._unresolved.add(key)
         if meta.deleting:
             if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, kind, meta):
                 return BEHIND
-            return reconcile(kind, meta, (), await self._left(env, kind, meta))
+            return reconcile(kind, meta, (), await self._remaining_dependents(env, kind, meta))
         if solid:
             return Result()
         if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
-            return Result([_misplaced(kind, meta, ref) for ref in lost])
-        owners = [await self._state(env, meta, ref) for ref in meta.owner_references]
-        result = reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
-        unseen = any(self._is_unseen(env.caches, meta, ref) for ref in meta.owner_references)
+            return Result([_invalid_owner_event(kind, meta, ref) for ref in lost])
+        owners = [await self._fetch_owner_state(env, meta, ref) for ref in meta.owner_references]
+        result = reconcile(kind, meta, owners, _cached_dependents(env.caches, self._graph, meta))
+        unseen = any(
+            self._is_owner_missing_from_cache(env.caches, meta, ref)
+            for ref in meta.owner_references
+        )
         return Result(result.actions, again_s=result.again_s or _UNSEEN_S) if unseen else result
 
-    def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
+    def _is_owner_missing_from_cache(
+        self, caches: Caches, meta: ObjectMeta, ref: OwnerReference
+    ) -> bool:
         """Tell whether the owner `ref` has a cached kind, but is missing from that cache.
 
         An owner may come and go between two lists of its informer; no event then wakes its dependents.
         """
-        kind, owner = self._cached(caches, meta, ref)
+        kind, owner = self._find_cached_owner(caches, meta, ref)
         return kind is not None and owner is None
 
-    async def _left(self, env: Environment, kind: Kind, meta: ObjectMeta) -> list[Dependent]:
+    async def _remaining_dependents(
+        self, env: Environment, kind: Kind, meta: ObjectMeta
+    ) -> list[Dependent]:
         """Return the dependents of an object that is being deleted.
 
         Dependents to be orphaned are read from the server, because a cache may not show them yet
         and they would be deleted without their owner.
         """
-        found = _dependents(env.caches, self._graph, meta)
+        found = _cached_dependents(env.caches, self._graph, meta)
         if ORPHAN not in meta.finalizers:
             return found
         known = {dependent.meta.uid for dependent in found}
         behind = [
             other
-            for other in (*self._kinds, *custom_kinds(env.caches))
+            for other in (*self._kinds, *list_custom_kinds(env.caches))
             if (other.namespaced or not meta.namespace)
-            and _is_behind(env.caches, other, kind, meta)
+            and _is_cache_behind(env.caches, other, kind, meta)
         ]
         services = env.caches[API_SERVICE]
-        ask = bool(services.values()) or _is_behind(env.caches, API_SERVICE, kind, meta)
+        ask = bool(services.values()) or _is_cache_behind(env.caches, API_SERVICE, kind, meta)
         live = {other: await env.fetch_all(other, meta.namespace) for other in behind}
         live |= await _aggregated_objects(env, meta.namespace) if ask else {}
         return found + [
@@ -390,20 +407,22 @@ class GarbageCollector:
             if meta.uid in owner_uids(obj) and obj.metadata.uid not in known
         ]
 
-    def _looks_solid(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
-        kind, owner = self._cached(caches, meta, ref)
+    def _owner_seems_alive(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
+        kind, owner = self._find_cached_owner(caches, meta, ref)
         if kind is None:
             return ref.uid not in self._graph.deleted
-        return owner is not None and not _waits(owner)
+        return owner is not None and not _is_deleting_dependents(owner)
 
     def _namespaced_owners(self, caches: Caches, meta: ObjectMeta) -> list[OwnerReference]:
         """Return the ownerReferences to namespaced kinds, invalid on a cluster-scoped object."""
-        found = [(ref, self._graph.kind_of(caches, ref)) for ref in meta.owner_references]
+        found = [(ref, self._graph.owner_kind(caches, ref)) for ref in meta.owner_references]
         return [ref for ref, kind in found if kind is not None and kind.namespaced]
 
-    async def _state(self, env: Environment, meta: ObjectMeta, ref: OwnerReference) -> OwnerState:
+    async def _fetch_owner_state(
+        self, env: Environment, meta: ObjectMeta, ref: OwnerReference
+    ) -> OwnerState:
         """Ask the API server for the state of an owner."""
-        kind = self._graph.kind_of(env.caches, ref)
+        kind = self._graph.owner_kind(env.caches, ref)
         if kind is None:
             return OwnerState.ABSENT if ref.uid in self._graph.deleted else OwnerState.SOLID
         namespace = meta.namespace if kind.namespaced else ""
@@ -412,17 +431,19 @@ class GarbageCollector:
             return self._absent[place]
         live = await env.fetch(kind, ref.name, namespace)
         if live is not None and live.metadata.uid == ref.uid:
-            return OwnerState.WAITING if _waits(live.metadata) else OwnerState.SOLID
+            return (
+                OwnerState.WAITING if _is_deleting_dependents(live.metadata) else OwnerState.SOLID
+            )
         known = env.caches[kind].values() if kind in env.caches else ()
         elsewhere = any(
             other.metadata.uid == ref.uid and other.metadata.namespace != namespace
             for other in known
         )
         state = OwnerState.ELSEWHERE if elsewhere else OwnerState.ABSENT
-        self._remember(place, state)
+        self._cache_absent_owner(place, state)
         return state
 
-    def _remember(self, place: tuple[Kind, str, str, str], state: OwnerState) -> None:
+    def _cache_absent_owner(self, place: tuple[Kind, str, str, str], state: OwnerState) -> None:
         """Cache that the owner at `place` (kind, namespace, name, uid) is gone.
 
         A uid never comes back, so the owner's other dependents need no request.

@@ -38,12 +38,16 @@ from wherry.control.framework import (
     Patch,
     Result,
     Source,
-    nobody,
+    no_keys,
     own_key,
 )
-from wherry.controllers.aggregated_kinds import discovered, live_aggregated_apis, unavailable
+from wherry.controllers.aggregated_kinds import (
+    fetch_aggregated_apis,
+    kinds_served_by,
+    unavailable_group_versions,
+)
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
-from wherry.controllers.live import BEHIND, live_custom_kinds, same_spec
+from wherry.controllers.live import BEHIND, cached_matches_live, live_custom_kinds
 from wherry.controllers.views import Namespace
 from wherry.kinds.catalogue import KINDS
 
@@ -116,8 +120,8 @@ def reconcile(
         return Result(deletions, again_s=0.0)
     waits = remaining or undiscovered or unlisted
     stays = waits or len(namespace.spec.finalizers) > 1 or meta.finalizers
-    wrong = _wrong(remaining, [*filter(None, [failure]), *unlisted], undiscovered)
-    told = _told(namespace, wrong, now) if stays or namespace.status.conditions else []
+    wrong = _deletion_problems(remaining, [*filter(None, [failure]), *unlisted], undiscovered)
+    told = _status_patches(namespace, wrong, now) if stays or namespace.status.conditions else []
     if waits:
         return Result([*told, *deletions], AGAIN_S)
     if FINALIZER in namespace.spec.finalizers:
@@ -125,10 +129,10 @@ def reconcile(
     return Result(told)
 
 
-def _told(namespace: Namespace, wrong: _Wrong, now: float) -> list[Action]:
+def _status_patches(namespace: Namespace, wrong: _Wrong, now: float) -> list[Action]:
     """Return the patch that brings the namespace's status up to date, if it differs."""
     status = namespace.status
-    conditions = _conditions(status.conditions, wrong, now)
+    conditions = _deletion_conditions(status.conditions, wrong, now)
     if conditions == status.conditions and status.phase == "Terminating":
         return []
     body = {"phase": "Terminating", "conditions": [to_json(c) for c in conditions]}
@@ -136,7 +140,7 @@ def _told(namespace: Namespace, wrong: _Wrong, now: float) -> list[Action]:
     return [Patch(NAMESPACE, "", meta.name, {"status": body}, subresource="status", uid=meta.uid)]
 
 
-def _conditions(old: Sequence[Condition], wrong: _Wrong, now: float) -> list[Condition]:
+def _deletion_conditions(old: Sequence[Condition], wrong: _Wrong, now: float) -> list[Condition]:
     """Return a terminating namespace's conditions: True for the types in `wrong`, else False.
 
     A condition keeps its `lastTransitionTime` while its status stays the same.
@@ -152,7 +156,7 @@ def _conditions(old: Sequence[Condition], wrong: _Wrong, now: float) -> list[Con
     return conditions
 
 
-def _wrong(
+def _deletion_problems(
     remaining: Mapping[Kind, Sequence[Meta]], failures: Sequence[str], undiscovered: Sequence[str]
 ) -> _Wrong:
     wrong: _Wrong = {}
@@ -188,7 +192,7 @@ def _wrong(
     return wrong
 
 
-def _emptied(caches: Caches, old: Any, new: Any) -> Sequence[str]:
+def _terminating_namespace_keys(caches: Caches, old: Any, new: Any) -> Sequence[str]:
     """Return the key of a deleted object's namespace if that namespace is terminating."""
     if new is not None:
         return ()
@@ -202,7 +206,7 @@ async def _aggregated_content(
 ) -> tuple[dict[Kind, Sequence[Meta]], list[str]]:
     """Return a namespace's aggregated objects, and the errors of the lists that failed."""
     content, errors = {}, []
-    for each in discovered(apis).values():
+    for each in kinds_served_by(apis).values():
         if each.kind.namespaced and each.verbs >= {"delete", "list"}:
             try:
                 content[each.kind] = await env.fetch_all(each.kind, namespace)
@@ -224,9 +228,9 @@ class NamespaceController:
         watched = (kind for kind in self._kinds if kind != EVENT)
         self.sources = (
             Source(NAMESPACE, own_key),
-            Source(API_SERVICE, nobody),
-            Source(EVERY_CUSTOM_KIND, _emptied, _WAKE_S),
-            *(Source(kind, _emptied, _WAKE_S) for kind in watched),
+            Source(API_SERVICE, no_keys),
+            Source(EVERY_CUSTOM_KIND, _terminating_namespace_keys, _WAKE_S),
+            *(Source(kind, _terminating_namespace_keys, _WAKE_S) for kind in watched),
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -235,7 +239,7 @@ class NamespaceController:
             return Result()
         content = {POD: await env.fetch_all(POD, key)}
         ask = not content[POD] or env.caches[API_SERVICE].values()
-        apis = await live_aggregated_apis(env) if ask else []
+        apis = await fetch_aggregated_apis(env) if ask else []
         aggregated, unlisted = await _aggregated_content(env, [] if content[POD] else apis, key)
         if not content[POD]:
             custom = await live_custom_kinds(env)
@@ -243,13 +247,13 @@ class NamespaceController:
                 return BEHIND
             kinds = [kind for kind in (*self._kinds, *custom) if kind.namespaced]
             content = {kind: await env.fetch_all(kind, key) for kind in kinds}
-        if not await same_spec(env, NAMESPACE, namespace.metadata):
+        if not await cached_matches_live(env, NAMESPACE, namespace.metadata):
             return BEHIND
         result = reconcile(
             namespace,
             content | aggregated,
             failure=env.failure,
-            undiscovered=unavailable(apis),
+            undiscovered=unavailable_group_versions(apis),
             unlisted=unlisted,
             now=env.now,
         )

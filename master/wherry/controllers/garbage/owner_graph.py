@@ -10,8 +10,13 @@ from typing import Any
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
 from wherry.control.framework import Caches
-from wherry.controllers.aggregated_kinds import aggregated_kind
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, Unserved, custom_kind, group_kind
+from wherry.controllers.aggregated_kinds import find_aggregated_kind
+from wherry.controllers.custom_kinds import (
+    EVERY_CUSTOM_KIND,
+    UnservedObject,
+    find_custom_kind,
+    group_kind,
+)
 from wherry.kinds.catalogue import BUILT_IN, KINDS
 
 
@@ -22,8 +27,8 @@ def _served_kinds() -> dict[tuple[str, str], Kind]:
     return {(shown.api_version, shown.kind): kind for shown, kind in stored.items()}
 
 
-def _other_kind(caches: Caches, name: str) -> Kind | None:
-    return custom_kind(caches, name) or aggregated_kind(caches, name)
+def _custom_or_aggregated_kind(caches: Caches, name: str) -> Kind | None:
+    return find_custom_kind(caches, name) or find_aggregated_kind(caches, name)
 
 
 def owner_uids(obj: Any) -> set[str]:
@@ -42,9 +47,9 @@ class OwnerGraph:
         """Uids of custom objects whose deletion was seen, while they have dependents. The server
         cannot be asked for them once their definition is gone too."""
 
-    def follow(self, kind: Kind, old: Any, new: Any) -> None:
+    def update_object(self, kind: Kind, old: Any, new: Any) -> None:
         """Update the graph for an object that changed from `old` to `new` (None: absent)."""
-        key, before, after = self.key(kind, new or old), owner_uids(old), owner_uids(new)
+        key, before, after = self.graph_key(kind, new or old), owner_uids(old), owner_uids(new)
         for uid in after - before:
             self._dependents.setdefault(uid, {})[key] = None
         for uid in (before - after) & self._dependents.keys():
@@ -52,11 +57,11 @@ class OwnerGraph:
             if not self._dependents[uid]:
                 del self._dependents[uid]
                 self.deleted.discard(uid)
-        deleted = new is None and kind == EVERY_CUSTOM_KIND and not isinstance(old, Unserved)
+        deleted = new is None and kind == EVERY_CUSTOM_KIND and not isinstance(old, UnservedObject)
         if deleted and old.metadata.uid in self._dependents:
             self.deleted.add(old.metadata.uid)
 
-    def key(self, kind: Kind, obj: Any) -> str:
+    def graph_key(self, kind: Kind, obj: Any) -> str:
         """Return the graph's key of an object, such as `pods:namespace/name`."""
         built_in = kind.qualified in self._by_name
         name = kind.qualified if built_in else group_kind(obj.api_version, obj.kind)
@@ -65,7 +70,7 @@ class OwnerGraph:
     def get(self, caches: Caches, key: str) -> tuple[Kind, Any] | None:
         """Return the kind and the cached object for a graph key, or None if it is not cached."""
         name, _, object_key = key.partition(":")
-        kind = self._by_name.get(name) or _other_kind(caches, name)
+        kind = self._by_name.get(name) or _custom_or_aggregated_kind(caches, name)
         if kind is None or kind not in caches or (obj := caches[kind].get(object_key)) is None:
             return None
         return kind, obj
@@ -74,12 +79,14 @@ class OwnerGraph:
         """Return the keys of an owner's dependents."""
         return self._dependents.get(uid, ())
 
-    def owned_by(self, caches: Caches, uid: str) -> list[tuple[Kind, ObjectMeta]]:
+    def dependents_of(self, caches: Caches, uid: str) -> list[tuple[Kind, ObjectMeta]]:
         """Return the kind and metadata of each cached dependent of the owner `uid`."""
         found = filter(None, (self.get(caches, key) for key in self.keys_owned_by(uid)))
         return [(kind, obj.metadata) for kind, obj in found if uid in owner_uids(obj)]
 
-    def kind_of(self, caches: Caches, ref: OwnerReference) -> Kind | None:
+    def owner_kind(self, caches: Caches, ref: OwnerReference) -> Kind | None:
         """Return the kind of an owner, None if it is not served."""
         address = ref.api_version, ref.kind
-        return self._built_in.get(address) or _other_kind(caches, group_kind(*address))
+        return self._built_in.get(address) or _custom_or_aggregated_kind(
+            caches, group_kind(*address)
+        )

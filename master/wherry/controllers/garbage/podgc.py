@@ -20,9 +20,9 @@ from wherry.control.framework import (
     Result,
     Source,
 )
-from wherry.controllers.live import live_node
-from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
-from wherry.controllers.workload.pod_disruption import mark
+from wherry.controllers.live import fetch_live_node
+from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
+from wherry.controllers.workload.pod_disruption import disruption_target_patch
 
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 QUARANTINE_S: Final = 40.0
@@ -59,24 +59,24 @@ def reconcile(
         if node in gone or (pod.metadata.deleting and (not node or node in out_of_service)):
             if not pod.finished:
                 why = ("DeletionByPodGC", "PodGC: node no longer exists") if node in gone else None
-                marks.append(mark(pod, why, now, failed=True))
-            actions.append(_remove(pod))
+                marks.append(disruption_target_patch(pod, why, now, failed=True))
+            actions.append(_force_delete_action(pod))
         elif pod.finished and not pod.metadata.deleting:
             ended.append(pod)
     if terminated_threshold:
         ended.sort(key=lambda p: (p.metadata.creation_timestamp or "", p.metadata.name))
         surplus = max(0, len(ended) - terminated_threshold)
-        actions += [_remove(pod) for pod in ended[:surplus]]
+        actions += [_force_delete_action(pod) for pod in ended[:surplus]]
     return [*marks, *actions]
 
 
-def _remove(pod: Pod) -> Delete:
+def _force_delete_action(pod: Pod) -> Delete:
     meta = pod.metadata
     return Delete(POD, meta.namespace, meta.name, meta.uid, grace_s=0)
 
 
-def _out_of_service(node: Node | None) -> bool:
-    if node is None or node_ready(node):
+def _is_out_of_service(node: Node | None) -> bool:
+    if node is None or is_node_ready(node):
         return False
     return any(taint.key == OUT_OF_SERVICE for taint in node.spec.taints)
 
@@ -122,7 +122,8 @@ class PodGC:
         out = {
             name
             for name in sorted({p.spec.node_name for p in pods if p.metadata.deleting})
-            if _out_of_service(nodes.get(name)) and _out_of_service(await live_node(env, name))
+            if _is_out_of_service(nodes.get(name))
+            and _is_out_of_service(await fetch_live_node(env, name))
         }
         actions = reconcile(
             pods,

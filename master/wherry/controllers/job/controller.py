@@ -29,36 +29,45 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     controller_uid_index,
     orphan_index,
     own_key,
     reference,
 )
-from wherry.controllers.job.indexes import Indexes, indexes
+from wherry.controllers.job.indexes import IndexSet, build_index_set
 from wherry.controllers.job.pod import (
-    failures_before,
+    earlier_index_failures,
     finished_at,
-    is_tracked,
+    has_tracking_finalizer,
     new_pod,
-    release,
-    set_finalizers,
+    remove_finalizer_patch,
+    tracking_finalizer_patch,
 )
-from wherry.controllers.job.policy import IGNORE, action_for, reason_to_fail, success_rule
+from wherry.controllers.job.policy import (
+    IGNORE,
+    failure_policy_action,
+    first_met_success_rule,
+    reason_to_fail,
+)
 from wherry.controllers.job.tracking import (
-    Tally,
+    JobPodCounts,
+    count_finished_pods,
     has_failed,
     replaces_only_failed,
-    tally,
     valid_index,
 )
 from wherry.controllers.job.views import Job, JobStatus
-from wherry.controllers.live import confirmed
-from wherry.controllers.workload.ownership import claim, claimant_keys, still_there
-from wherry.controllers.workload.ranking import cost_of_deletion
+from wherry.controllers.live import confirm_before_delete
+from wherry.controllers.workload.ownership import (
+    adopt_and_release,
+    owner_or_adopter_keys,
+    owner_still_exists,
+)
+from wherry.controllers.workload.ranking import scale_down_sort_key
 
 MAX_PODS: Final = 500
 """Most pods created or deleted in one pass."""
@@ -80,11 +89,11 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
         pods: The pods that it controls.
         now: The current time, in epoch seconds.
     """
-    if job.ended or not job.ours:
+    if job.finished_condition or not job.is_managed_by_builtin:
         return Result()
-    count = tally(job, pods)
+    count = count_finished_pods(job, pods)
     active = [pod for pod in pods if pod.active]
-    ending = _ending(job, pods, count, now)
+    ending = _terminal_condition(job, pods, count, now)
     status = replace(
         count.status,
         active=len(active),
@@ -93,35 +102,39 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
     )
     told: list[Action] = []
     if ending is None:
-        status = _progress(job, status, now, told)
-        changes, wait_s = _scale(job, active, pods, count, now)
-        again_s = _sooner(wait_s, _deadline_in(job, status, now))
+        status = _with_suspend_state(job, status, now, told)
+        changes, wait_s = _scale_pods(job, active, pods, count, now)
+        again_s = _earlier_delay(wait_s, _seconds_until_deadline(job, status, now))
     else:
-        status = _end(job, status, ending, now, told, unfinished=count.unfinished)
-        changes, again_s = _stop(job, active, ending), None
-    written = [] if status == job.status else [_set_status(job, status)]
-    actions = [*written, *told, *(release(pod) for pod in count.release), *changes]
+        status = _with_terminal_conditions(
+            job, status, ending, now, told, unfinished=count.unfinished
+        )
+        changes, again_s = _delete_active_pods(job, active, ending), None
+    written = [] if status == job.status else [_status_patch(job, status)]
+    actions = [*written, *told, *(remove_finalizer_patch(pod) for pod in count.release), *changes]
     return Result(actions, again_s)
 
 
 # -- how it ends -------------------------------------------------------------------------
 
 
-def _ending(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> Ending | None:
+def _terminal_condition(
+    job: Job, pods: Sequence[Pod], count: JobPodCounts, now: float
+) -> Ending | None:
     """Return the Job's SuccessCriteriaMet or FailureTarget as (type, reason, message), or None.
 
     None means that the Job goes on. A condition that is already set is returned unchanged.
     """
-    held = job.true("SuccessCriteriaMet") or job.true("FailureTarget")
+    held = job.true_condition("SuccessCriteriaMet") or job.true_condition("FailureTarget")
     if held is not None:
         return held.type, held.reason, held.message
     why = reason_to_fail(job, (pod for pod in pods if has_failed(job, pod)))
     if why:
         return "FailureTarget", "PodFailurePolicy", why
-    failure = _failure(job, pods, count, now)
+    failure = _failure_reason(job, pods, count, now)
     if failure is not None:
         return "FailureTarget", *failure
-    rule = success_rule(job, count.done)
+    rule = first_met_success_rule(job, count.done)
     if rule is not None:
         return "SuccessCriteriaMet", "SuccessPolicy", f"Matched rules at index {rule}"
     wanted = job.spec.completions
@@ -132,11 +145,13 @@ def _ending(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> Ending |
     return None
 
 
-def _failure(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> tuple[str, str] | None:
+def _failure_reason(
+    job: Job, pods: Sequence[Pod], count: JobPodCounts, now: float
+) -> tuple[str, str] | None:
     spec = job.spec
     if count.failed > spec.backoff_limit or _restarted_too_often(job, pods):
         return "BackoffLimitExceeded", "Job has reached the specified backoff limit"
-    left_s = _deadline_in(job, job.status, now)
+    left_s = _seconds_until_deadline(job, job.status, now)
     if left_s is not None and left_s <= 0:
         return "DeadlineExceeded", "Job was active longer than specified deadline"
     if spec.max_failed_indexes is not None and len(count.lost) > spec.max_failed_indexes:
@@ -160,7 +175,7 @@ def _restarted_too_often(job: Job, pods: Iterable[Pod]) -> bool:
     return restarts >= max(job.spec.backoff_limit, 1)
 
 
-def _deadline_in(job: Job, status: JobStatus, now: float) -> float | None:
+def _seconds_until_deadline(job: Job, status: JobStatus, now: float) -> float | None:
     """Return the seconds left of `activeDeadlineSeconds`; None if unset, unstarted or suspended."""
     limit_s = job.spec.active_deadline_seconds
     if limit_s is None or status.start_time is None or job.spec.suspend:
@@ -168,7 +183,7 @@ def _deadline_in(job: Job, status: JobStatus, now: float) -> float | None:
     return parse_time(status.start_time) + limit_s - now
 
 
-def _end(
+def _with_terminal_conditions(
     job: Job, status: JobStatus, ending: Ending, now: float, told: list[Action], *, unfinished: bool
 ) -> JobStatus:
     """Return `status` with the `ending` condition, plus Complete or Failed once no pod is left.
@@ -176,34 +191,36 @@ def _end(
     A pod is left while it is active, terminating or uncounted. Events are appended to `told`.
     """
     type_, reason, message = ending
-    status = _started(job, status, now)
-    status = _with(status, type_, "True", reason, message, now)
+    status = _with_start_time(job, status, now)
+    status = _with_condition(status, type_, "True", reason, message, now)
     if unfinished or status.active or status.terminating:
         return status
     if type_ == "FailureTarget":
-        told.append(_event(job, "Warning", reason, message))
-        return _with(status, "Failed", "True", reason, message, now)
+        told.append(_job_event(job, "Warning", reason, message))
+        return _with_condition(status, "Failed", "True", reason, message, now)
     wanted = job.spec.completions
     if wanted is not None and status.succeeded > wanted:
         message_ = "Too many succeeded pods running after completion count reached"
-        told.append(_event(job, "Warning", "TooManySucceededPods", message_))
-    told.append(_event(job, "Normal", "Completed", "Job completed"))
+        told.append(_job_event(job, "Warning", "TooManySucceededPods", message_))
+    told.append(_job_event(job, "Normal", "Completed", "Job completed"))
     # Clocks of two masters differ; the API server refuses an end before the beginning.
     end = max(format_time(now), status.start_time or "")
-    return replace(_with(status, "Complete", "True", reason, message, now), completion_time=end)
+    return replace(
+        _with_condition(status, "Complete", "True", reason, message, now), completion_time=end
+    )
 
 
-def _stop(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
+def _delete_active_pods(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
     """Delete an ending Job's active pods; they count as failed unless the Job has succeeded."""
     if ending[0] == "SuccessCriteriaMet":
-        return _remove(job, active)
-    return [_delete(job, pod) for pod in active]
+        return _delete_without_counting(job, active)
+    return [_delete_pod_action(job, pod) for pod in active]
 
 
 # -- while it runs -----------------------------------------------------------------------
 
 
-def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> JobStatus:
+def _with_suspend_state(job: Job, status: JobStatus, now: float, told: list[Action]) -> JobStatus:
     """Return `status` with `startTime` and the Suspended condition matching `spec.suspend`.
 
     Resuming resets `startTime`, and so restarts the deadline. Events are appended to `told`.
@@ -211,18 +228,18 @@ def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> Jo
     if job.metadata.deleting:
         return status
     if job.spec.suspend:
-        if job.true("Suspended") is None:
-            told.append(_event(job, "Normal", "Suspended", "Job suspended"))
+        if job.true_condition("Suspended") is None:
+            told.append(_job_event(job, "Normal", "Suspended", "Job suspended"))
         status = replace(status, start_time=None)
-        return _with(status, "Suspended", "True", "JobSuspended", "Job suspended", now)
-    if job.true("Suspended") is not None:
-        told.append(_event(job, "Normal", "Resumed", "Job resumed"))
-        status = _with(status, "Suspended", "False", "JobResumed", "Job resumed", now)
+        return _with_condition(status, "Suspended", "True", "JobSuspended", "Job suspended", now)
+    if job.true_condition("Suspended") is not None:
+        told.append(_job_event(job, "Normal", "Resumed", "Job resumed"))
+        status = _with_condition(status, "Suspended", "False", "JobResumed", "Job resumed", now)
         return replace(status, start_time=format_time(now))
-    return _started(job, status, now)
+    return _with_start_time(job, status, now)
 
 
-def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
+def _with_start_time(job: Job, status: JobStatus, now: float) -> JobStatus:
     """Return `status` with `startTime` set, except for a suspended Job with 0 completions.
 
     A Job that ends while suspended also needs a start time.
@@ -232,38 +249,45 @@ def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
     return replace(status, start_time=format_time(now))
 
 
-def _scale(
-    job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: Tally, now: float
+def _scale_pods(
+    job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: JobPodCounts, now: float
 ) -> tuple[list[Action], float | None]:
     """Return actions that delete surplus or create missing Job pods, and the back-off left."""
     if job.metadata.deleting:
         return [], None
-    wanted = 0 if job.spec.suspend else _wanted(job, len(active), count)
-    surplus = _surplus(job, active, len(active) - wanted, now)
+    wanted = 0 if job.spec.suspend else _desired_active_count(job, len(active), count)
+    surplus = _choose_surplus_pods(job, active, len(active) - wanted, now)
     if surplus:
-        return _remove(job, surplus[:MAX_PODS]), None
+        return _delete_without_counting(job, surplus[:MAX_PODS]), None
     going = [pod for pod in pods if pod.metadata.deleting and not pod.finished]
     holders = [*active, *(going if replaces_only_failed(job) else [])]
     missing = min(wanted - len(holders), MAX_PODS)
-    return _add(job, holders, pods, count, missing, now) if missing > 0 else ([], None)
+    return (
+        _create_missing_pods(job, holders, pods, count, missing, now) if missing > 0 else ([], None)
+    )
 
 
-def _add(
-    job: Job, holders: Sequence[Pod], pods: Sequence[Pod], count: Tally, missing: int, now: float
+def _create_missing_pods(
+    job: Job,
+    holders: Sequence[Pod],
+    pods: Sequence[Pod],
+    count: JobPodCounts,
+    missing: int,
+    now: float,
 ) -> tuple[list[Action], float | None]:
     """Return creations of up to `missing` Job pods, and the seconds of back-off left or None."""
     if job.spec.backoff_limit_per_index is not None:
-        return _replace_indexes(job, holders, count, missing, now)
-    wait_s = _backoff_s(job, pods, now)
+        return _create_pods_per_index(job, holders, count, missing, now)
+    wait_s = _remaining_backoff_s(job, pods, now)
     if wait_s > 0:
         return [], wait_s
-    if not job.indexed:
-        return [_create(job, new_pod(job), missing)], None
-    free = _taken(job, holders, count).free(job.spec.completions or 0, missing)
-    return [_create(job, new_pod(job, index)) for index in free], None
+    if not job.is_indexed:
+        return [_create_pod_action(job, new_pod(job), missing)], None
+    free = _occupied_indexes(job, holders, count).first_missing(job.spec.completions or 0, missing)
+    return [_create_pod_action(job, new_pod(job, index)) for index in free], None
 
 
-def _wanted(job: Job, active: int, count: Tally) -> int:
+def _desired_active_count(job: Job, active: int, count: JobPodCounts) -> int:
     """Return how many pods of the Job should be active.
 
     Without `completions`, no more pods are started once one has succeeded.
@@ -273,19 +297,19 @@ def _wanted(job: Job, active: int, count: Tally) -> int:
     return max(min(job.spec.completions - count.succeeded, job.spec.parallelism), 0)
 
 
-def _surplus(job: Job, active: Sequence[Pod], number: int, now: float) -> list[Pod]:
+def _choose_surplus_pods(job: Job, active: Sequence[Pod], number: int, now: float) -> list[Pod]:
     """Choose at least `number` of the Job's active pods to delete.
 
     Pods that cannot be counted are always chosen: those without the tracking finalizer (an earlier
     pass began to remove them), without a valid index, or with a duplicate index.
     """
-    ranked = sorted(active, key=lambda pod: cost_of_deletion(pod, now, {}), reverse=True)
+    ranked = sorted(active, key=lambda pod: scale_down_sort_key(pod, now, {}), reverse=True)
     useless: list[Pod] = []
     useful: list[Pod] = []
     taken: set[int | None] = {None}
     for pod in ranked:
         index = valid_index(job, pod)
-        if not is_tracked(pod) or (job.indexed and index in taken):
+        if not has_tracking_finalizer(pod) or (job.is_indexed and index in taken):
             useless.append(pod)
         else:
             taken.add(index)
@@ -294,59 +318,59 @@ def _surplus(job: Job, active: Sequence[Pod], number: int, now: float) -> list[P
     return [*useless, *useful[len(useful) - more :]]
 
 
-def _taken(job: Job, holders: Iterable[Pod], count: Tally) -> Indexes:
+def _occupied_indexes(job: Job, holders: Iterable[Pod], count: JobPodCounts) -> IndexSet:
     held = (valid_index(job, pod) for pod in holders)
-    return count.done | count.lost | indexes(index for index in held if index is not None)
+    return count.done | count.lost | build_index_set(index for index in held if index is not None)
 
 
-def _replace_indexes(
-    job: Job, holders: Sequence[Pod], count: Tally, missing: int, now: float
+def _create_pods_per_index(
+    job: Job, holders: Sequence[Pod], count: JobPodCounts, missing: int, now: float
 ) -> tuple[list[Action], float | None]:
     """Return pod creations for a Job with `backoffLimitPerIndex`, and the shortest wait left."""
-    taken = _taken(job, holders, count)
+    taken = _occupied_indexes(job, holders, count)
     actions: list[Action] = []
     wait_s: float | None = None
-    for index in taken.free(job.spec.completions or 0, missing + len(count.retried)):
+    for index in taken.first_missing(job.spec.completions or 0, missing + len(count.retried)):
         last = count.retried.get(index)
         failures = (0, 0)
         if last is not None:
-            counted, ignored = failures_before(last)
-            left_s = finished_at(last) + _delay_s(counted + ignored + 1) - now
+            counted, ignored = earlier_index_failures(last)
+            left_s = finished_at(last) + _backoff_delay_s(counted + ignored + 1) - now
             if left_s > 0:
-                wait_s = _sooner(wait_s, left_s)
+                wait_s = _earlier_delay(wait_s, left_s)
                 continue
-            is_ignored = action_for(job, last) == IGNORE
+            is_ignored = failure_policy_action(job, last) == IGNORE
             failures = counted + (not is_ignored), ignored + is_ignored
         if len(actions) < missing:
-            actions.append(_create(job, new_pod(job, index, failures)))
+            actions.append(_create_pod_action(job, new_pod(job, index, failures)))
     return actions, wait_s
 
 
-def _backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
+def _remaining_backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
     """Return the seconds of back-off left after the Job's consecutive pod failures; <= 0 if none.
 
     Only pods that still exist are counted.
     """
     succeeded = [finished_at(pod) for pod in pods if pod.status.phase == "Succeeded"]
-    wanted = (pod for pod in pods if is_tracked(pod) or not pod.metadata.deleting)
+    wanted = (pod for pod in pods if has_tracking_finalizer(pod) or not pod.metadata.deleting)
     failed = [finished_at(pod) for pod in wanted if has_failed(job, pod)]
     in_a_row = [date for date in failed if date > max(succeeded, default=0.0)]
-    return max(in_a_row) + _delay_s(len(in_a_row)) - now if in_a_row else 0.0
+    return max(in_a_row) + _backoff_delay_s(len(in_a_row)) - now if in_a_row else 0.0
 
 
-def _delay_s(failures: int) -> float:
+def _backoff_delay_s(failures: int) -> float:
     return min(FIRST_BACKOFF_S * 2.0 ** min(failures - 1, 10), MAX_BACKOFF_S)
 
 
-def _sooner(one: float | None, other: float | None) -> float | None:
+def _earlier_delay(one: float | None, other: float | None) -> float | None:
     return min((each for each in (one, other) if each is not None), default=None)
 
 
 # -- actions -----------------------------------------------------------------------------
 
 
-def _create(job: Job, body: Json, count: int = 1) -> Create:
-    telling = Telling(
+def _create_pod_action(job: Job, body: Json, count: int = 1) -> Create:
+    telling = OutcomeEvents(
         reference(JOB, job.metadata),
         success=("SuccessfulCreate", "Created pod: {name}"),
         failure=("FailedCreate", "Error creating: {error}"),
@@ -354,8 +378,8 @@ def _create(job: Job, body: Json, count: int = 1) -> Create:
     return Create(POD, job.metadata.namespace, body, count, telling=telling)
 
 
-def _delete(job: Job, pod: Pod) -> Delete:
-    telling = Telling(
+def _delete_pod_action(job: Job, pod: Pod) -> Delete:
+    telling = OutcomeEvents(
         reference(JOB, job.metadata),
         success=("SuccessfulDelete", "Deleted pod: {name}"),
         failure=("FailedDelete", "Error deleting: {error}"),
@@ -364,18 +388,18 @@ def _delete(job: Job, pod: Pod) -> Delete:
     return Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling)
 
 
-def _remove(job: Job, pods: Iterable[Pod]) -> list[Action]:
+def _delete_without_counting(job: Job, pods: Iterable[Pod]) -> list[Action]:
     """Delete a Job's `pods` without counting them, by first removing their tracking finalizer."""
     pods = list(pods)
-    released = [release(pod) for pod in pods if is_tracked(pod)]
-    return [*released, *(_delete(job, pod) for pod in pods)]
+    released = [remove_finalizer_patch(pod) for pod in pods if has_tracking_finalizer(pod)]
+    return [*released, *(_delete_pod_action(job, pod) for pod in pods)]
 
 
-def _event(job: Job, type_: str, reason: str, message: str) -> Emit:
+def _job_event(job: Job, type_: str, reason: str, message: str) -> Emit:
     return Emit(reference(JOB, job.metadata), type_, reason, message)
 
 
-def _with(
+def _with_condition(
     status: JobStatus, type_: str, value: str, reason: str, message: str, now: float
 ) -> JobStatus:
     """Return `status` with the condition `type_` set; any change renews both its timestamps."""
@@ -396,7 +420,7 @@ def _with(
     return replace(status, conditions=[new if c is old else c for c in status.conditions])
 
 
-def _set_status(job: Job, status: JobStatus) -> Patch:
+def _status_patch(job: Job, status: JobStatus) -> Patch:
     """Return the patch of the Job's whole status, omitting zero counters as upstream does."""
     uncounted = status.uncounted_terminated_pods
     body: Json = {
@@ -436,7 +460,7 @@ class JobController:
     name = "job-controller"
 
     def __init__(self) -> None:
-        self.sources = (Source(JOB, own_key), Source(POD, claimant_keys(JOB), _COALESCE_S))
+        self.sources = (Source(JOB, own_key), Source(POD, owner_or_adopter_keys(JOB), _COALESCE_S))
         self.indices = (
             Index(POD, CONTROLLER_UID, controller_uid_index),
             Index(POD, ORPHANS, orphan_index),
@@ -444,7 +468,12 @@ class JobController:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         job: Job | None = env.caches[JOB].get(key)
-        if job is None or job.ended or not job.ours or not env.current:
+        if (
+            job is None
+            or job.finished_condition
+            or not job.is_managed_by_builtin
+            or not env.current
+        ):
             return Result()
         cache = env.caches[POD]
         candidates = [
@@ -452,14 +481,16 @@ class JobController:
             *(pod for pod in cache.by_index(ORPHANS, job.metadata.namespace) if pod.active),
         ]
         selector = job.spec.selector.compiled()
-        mine, claims = claim(JOB, job.metadata, selector, POD, candidates)
+        mine, claims = adopt_and_release(JOB, job.metadata, selector, POD, candidates)
         if claims:
-            alive = await still_there(JOB, job.metadata, env)
-            return Result(_tracking(claims, candidates) if alive else ())
-        return await confirmed(reconcile(job, mine, now=env.now), env, JOB, job.metadata)
+            alive = await owner_still_exists(JOB, job.metadata, env)
+            return Result(_with_tracking_finalizer(claims, candidates) if alive else ())
+        return await confirm_before_delete(
+            reconcile(job, mine, now=env.now), env, JOB, job.metadata
+        )
 
 
-def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
+def _with_tracking_finalizer(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
     """Extend the adopt and release patches `claims` to add or remove the job-tracking finalizer."""
     by_uid = {pod.metadata.uid: pod for pod in pods}
     found: list[Action] = []
@@ -467,7 +498,7 @@ def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
         if not isinstance(action, Patch):
             raise TypeError(action)
         pod = by_uid[action.uid]
-        also = set_finalizers(pod, tracked=pod.metadata.controller is None)
+        also = tracking_finalizer_patch(pod, tracked=pod.metadata.controller is None)
         body = {"metadata": {**action.body["metadata"], **also.body["metadata"]}}
         found.append(dataclasses.replace(action, body=body))
     return found

@@ -26,10 +26,10 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     controller_keys,
     controller_reference,
     controller_uid_index,
@@ -37,9 +37,9 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.controllers.job.views import CronJob, CronJobStatus, Job
-from wherry.controllers.live import confirmed
+from wherry.controllers.live import confirm_before_delete
 from wherry.controllers.views import to_dict
-from wherry.kinds.cron import Schedule, ScheduleError, parse_schedule, zone_in
+from wherry.kinds.cron import CronSchedule, ScheduleError, parse_schedule, schedule_time_zone
 
 SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 """Annotation of a Job with the time that it was due at."""
@@ -56,33 +56,33 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
         now: The current time, in epoch seconds.
     """
     actions: list[Action] = []
-    status = _observed(cron, jobs, actions)
+    status = _status_from_jobs(cron, jobs, actions)
     if status != cron.status:
-        actions.insert(0, _set_status(cron, status))
+        actions.insert(0, _full_status_patch(cron, status))
     if cron.metadata.deleting:
         return Result(actions)
-    actions += _history(cron, jobs)
+    actions += _prune_job_history(cron, jobs)
     if cron.spec.suspend:
         return Result(actions)
     try:
-        schedule, zone = parse_schedule(cron.spec.schedule), _zone(cron)
+        schedule, zone = parse_schedule(cron.spec.schedule), _time_zone(cron)
     except ScheduleError as error:
         text = f'unparseable schedule: "{cron.spec.schedule}" : {error}'
-        return Result([*actions, _event(cron, "Warning", "UnparseableSchedule", text)])
+        return Result([*actions, _cron_job_event(cron, "Warning", "UnparseableSchedule", text)])
     except (ValueError, OSError) as error:  # ZoneInfo: no such name, or none that may be one
         text = f'invalid timeZone: "{cron.spec.time_zone}": {error}'
-        return Result([*actions, _event(cron, "Warning", "UnknownTimeZone", text)])
-    due = _due(cron, schedule, zone, now, actions)
+        return Result([*actions, _cron_job_event(cron, "Warning", "UnknownTimeZone", text)])
+    due = _due_schedule_time(cron, schedule, zone, now, actions)
     if due is not None:
-        actions += _start(cron, status, jobs, due, zone)
-    upcoming = schedule.next(now, zone)
+        actions += _start_due_job(cron, status, jobs, due, zone)
+    upcoming = schedule.next_time(now, zone)
     return Result(actions, None if upcoming is None else upcoming - now)
 
 
 # -- what became of the Jobs -------------------------------------------------------------
 
 
-def _observed(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJobStatus:
+def _status_from_jobs(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJobStatus:
     """Return the CronJob's status with `active` and `lastSuccessfulTime` updated from `jobs`.
 
     Events about finished and missing Jobs are appended to `told`.
@@ -92,23 +92,23 @@ def _observed(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJob
     active: list[ObjectReference] = []
     for ref in cron.status.active:
         job = by_uid.get(ref.uid)
-        end = job.ended if job is not None else None
+        end = job.finished_condition if job is not None else None
         if job is None:
             text = f"Active job went missing: {ref.name}"
-            told.append(_event(cron, "Normal", "MissingJob", text))
+            told.append(_cron_job_event(cron, "Normal", "MissingJob", text))
         elif end is not None:
             text = f"Saw completed job: {ref.name}, condition: {end.type}"
-            told.append(_event(cron, "Normal", "SawCompletedJob", text))
+            told.append(_cron_job_event(cron, "Normal", "SawCompletedJob", text))
         else:
             active.append(ref)
     active += [
-        _reference(job)
-        for job in sorted(jobs, key=_started)
+        _job_reference(job)
+        for job in sorted(jobs, key=_start_time_key)
         if job.metadata.uid not in known
-        and job.ended is None
+        and job.finished_condition is None
         and SCHEDULED in job.metadata.annotations
     ]
-    ends = [job.status.completion_time for job in jobs if job.true("Complete")]
+    ends = [job.status.completion_time for job in jobs if job.true_condition("Complete")]
     last = max((end for end in ends if end), default=None)
     before = cron.status.last_successful_time
     return replace(
@@ -118,7 +118,7 @@ def _observed(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJob
     )
 
 
-def _reference(job: Job) -> ObjectReference:
+def _job_reference(job: Job) -> ObjectReference:
     meta = job.metadata
     return ObjectReference(
         api_version=JOB.api_version,
@@ -129,22 +129,22 @@ def _reference(job: Job) -> ObjectReference:
     )
 
 
-def _started(job: Job) -> tuple[str, str]:
+def _start_time_key(job: Job) -> tuple[str, str]:
     """Return a sort key that orders Jobs by `startTime`, with unstarted Jobs last."""
     return job.status.start_time or "~", job.metadata.name
 
 
-def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
+def _prune_job_history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
     """Delete the oldest finished Jobs beyond the history limits."""
     actions: list[Action] = []
     for condition, limit in (
         ("Complete", cron.spec.successful_jobs_history_limit),
         ("Failed", cron.spec.failed_jobs_history_limit),
     ):
-        ended = sorted((job for job in jobs if job.true(condition)), key=_started)
+        ended = sorted((job for job in jobs if job.true_condition(condition)), key=_start_time_key)
         surplus = ended[: max(len(ended) - limit, 0)] if limit is not None else []
         actions += [
-            _delete(cron, _reference(job), job.metadata.resource_version)
+            _delete_job_action(cron, _job_reference(job), job.metadata.resource_version)
             for job in surplus
             if not job.metadata.deleting
         ]
@@ -154,20 +154,20 @@ def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
 # -- the next one ------------------------------------------------------------------------
 
 
-def _zone(cron: CronJob) -> tzinfo:
+def _time_zone(cron: CronJob) -> tzinfo:
     """Return the time zone of the CronJob's schedule, UTC by default.
 
     Raises ValueError or OSError if the zone is unknown.
     """
-    name = cron.spec.time_zone or zone_in(cron.spec.schedule)
+    name = cron.spec.time_zone or schedule_time_zone(cron.spec.schedule)
     try:
         return ZoneInfo(name) if name not in ("", "UTC") else UTC
     except KeyError as error:  # ZoneInfoNotFoundError, whose text is quoted by str()
         raise ValueError(f"unknown time zone {name}") from error
 
 
-def _due(
-    cron: CronJob, schedule: Schedule, zone: tzinfo, now: float, told: list[Action]
+def _due_schedule_time(
+    cron: CronJob, schedule: CronSchedule, zone: tzinfo, now: float, told: list[Action]
 ) -> float | None:
     """Return the latest scheduled time that has no Job yet, in epoch seconds.
 
@@ -176,32 +176,32 @@ def _due(
     """
     since = cron.status.last_schedule_time or cron.metadata.creation_timestamp
     begin = parse_time(since) if since else now
-    first = schedule.next(begin, zone)
+    first = schedule.next_time(begin, zone)
     if first is None:
         text = f"invalid schedule: {cron.spec.schedule} : it is never due"
-        told.append(_event(cron, "Warning", "InvalidSchedule", text))
+        told.append(_cron_job_event(cron, "Warning", "InvalidSchedule", text))
         return None
     if first > now:
         return None
-    due = latest(schedule, zone, first, now)
+    due = latest_schedule_time(schedule, zone, first, now)
     deadline_s = cron.spec.starting_deadline_seconds
     if deadline_s is not None and due + deadline_s < now:
         date = format_datetime(datetime.fromtimestamp(due, UTC))
         text = f"Missed scheduled time to start a job: {date}"
-        told.append(_event(cron, "Warning", "MissSchedule", text))
+        told.append(_cron_job_event(cron, "Warning", "MissSchedule", text))
         return None
     earliest = first if deadline_s is None else max(first, now - deadline_s)
-    second = schedule.next(first, zone) or now
+    second = schedule.next_time(first, zone) or now
     if (now - earliest) / max(second - first, 1.0) + 1 > MANY:
         text = (
             "too many missed start times. Set or decrease .spec.startingDeadlineSeconds "
             "or check clock skew"
         )
-        told.append(_event(cron, "Warning", "TooManyMissedTimes", text))
+        told.append(_cron_job_event(cron, "Warning", "TooManyMissedTimes", text))
     return due
 
 
-def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
+def latest_schedule_time(schedule: CronSchedule, zone: tzinfo, first: float, now: float) -> float:
     """Return the last time of `schedule` up to `now`; `first` is a known earlier time of it.
 
     The search looks back in doubling steps, because stepping through a year of missed minutes would
@@ -209,17 +209,17 @@ def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
     """
     back_s, due = 60.0, first
     while now - back_s > first:
-        found = schedule.next(now - back_s, zone)
+        found = schedule.next_time(now - back_s, zone)
         if found is not None and found <= now:
             due = found
             break
         back_s *= 2
-    while (following := schedule.next(due, zone)) is not None and following <= now:
+    while (following := schedule.next_time(due, zone)) is not None and following <= now:
         due = following
     return due
 
 
-def _start(
+def _start_due_job(
     cron: CronJob, status: CronJobStatus, jobs: Iterable[Job], due: float, zone: tzinfo
 ) -> list[Action]:
     """Create the Job that is due, as far as the concurrency policy allows."""
@@ -227,24 +227,26 @@ def _start(
     name = f"{meta.name}-{int(due) // 60}"
     done: Json = {"lastScheduleTime": format_time(due)}
     if any(job.metadata.name == name for job in jobs):
-        return [_note(cron, done)]  # a pass before was cut off between the two
+        return [_partial_status_patch(cron, done)]  # a pass before was cut off between the two
     policy = cron.spec.concurrency_policy
     if status.active and policy == "Forbid":
         text = (
             "Not starting job because prior execution is running and concurrency policy is Forbid"
         )
-        return [_event(cron, "Normal", "JobAlreadyActive", text)]
-    replaced = [_delete(cron, ref) for ref in status.active] if policy == "Replace" else []
+        return [_cron_job_event(cron, "Normal", "JobAlreadyActive", text)]
+    replaced = (
+        [_delete_job_action(cron, ref) for ref in status.active] if policy == "Replace" else []
+    )
     if replaced:
         done["active"] = None
-    telling = Telling(
+    telling = OutcomeEvents(
         reference(CRON_JOB, meta),
         success=("SuccessfulCreate", "Created job {name}"),
         failure=("FailedCreate", "Error creating job: {error}"),
     )
     body = new_job(cron, name, due, zone)
     create = Create(JOB, meta.namespace, body, exists_ok=True, telling=telling)
-    return [*replaced, create, _note(cron, done)]
+    return [*replaced, create, _partial_status_patch(cron, done)]
 
 
 def new_job(cron: CronJob, name: str, due: float, zone: tzinfo) -> Json:
@@ -268,8 +270,8 @@ def new_job(cron: CronJob, name: str, due: float, zone: tzinfo) -> Json:
 # -- actions -----------------------------------------------------------------------------
 
 
-def _delete(cron: CronJob, job: ObjectReference, revision: str = "") -> Delete:
-    telling = Telling(
+def _delete_job_action(cron: CronJob, job: ObjectReference, revision: str = "") -> Delete:
+    telling = OutcomeEvents(
         reference(CRON_JOB, cron.metadata),
         success=("SuccessfulDelete", "Deleted job {name}"),
         failure=("FailedDelete", "Deleted job: {error}"),
@@ -285,19 +287,19 @@ def _delete(cron: CronJob, job: ObjectReference, revision: str = "") -> Delete:
     )
 
 
-def _event(cron: CronJob, type_: str, reason: str, message: str) -> Emit:
+def _cron_job_event(cron: CronJob, type_: str, reason: str, message: str) -> Emit:
     return Emit(reference(CRON_JOB, cron.metadata), type_, reason, message)
 
 
-def _set_status(cron: CronJob, status: CronJobStatus) -> Patch:
+def _full_status_patch(cron: CronJob, status: CronJobStatus) -> Patch:
     body = {
         "active": [to_dict(ref) for ref in status.active] or None,
         "lastSuccessfulTime": status.last_successful_time,
     }
-    return _note(cron, body, revision=cron.metadata.resource_version)
+    return _partial_status_patch(cron, body, revision=cron.metadata.resource_version)
 
 
-def _note(cron: CronJob, status: Json, *, revision: str = "") -> Patch:
+def _partial_status_patch(cron: CronJob, status: Json, *, revision: str = "") -> Patch:
     meta = cron.metadata
     return Patch(
         CRON_JOB,
@@ -330,4 +332,6 @@ class CronJobController:
             live = None if ref.uid in seen else await env.fetch(JOB, ref.name, ref.namespace)
             if live is not None and live.metadata.uid == ref.uid:
                 return Result(again_s=1.0)
-        return await confirmed(reconcile(cron, jobs, now=env.now), env, CRON_JOB, cron.metadata)
+        return await confirm_before_delete(
+            reconcile(cron, jobs, now=env.now), env, CRON_JOB, cron.metadata
+        )

@@ -15,13 +15,13 @@ _ANY: Final = 1 << 31
 
 
 @dataclass(frozen=True, slots=True)
-class Indexes:
+class IndexSet:
     """A set of completion indexes, kept as intervals."""
 
     intervals: tuple[tuple[int, int], ...] = ()
 
     @classmethod
-    def parse(cls, text: str | None, completions: int) -> "Indexes":
+    def parse(cls, text: str | None, completions: int) -> "IndexSet":
         """Parse text such as `0-3,7`, dropping invalid parts and indexes >= `completions`."""
         found: list[tuple[int, int]] = []
         for part in (text or "").split(","):
@@ -30,7 +30,7 @@ class Indexes:
             except IndexesError:
                 continue
         return cls(
-            _join(
+            _merge_intervals(
                 (first, min(last, completions - 1)) for first, last in found if first < completions
             )
         )
@@ -43,16 +43,16 @@ class Indexes:
         return sum(last - first + 1 for first, last in self.intervals)
 
     def __str__(self) -> str:
-        return ",".join(map(_text, self.intervals))
+        return ",".join(map(_format_interval, self.intervals))
 
-    def __or__(self, other: "Indexes") -> "Indexes":
-        return Indexes(_join([*self.intervals, *other.intervals]))
+    def __or__(self, other: "IndexSet") -> "IndexSet":
+        return IndexSet(_merge_intervals([*self.intervals, *other.intervals]))
 
-    def common(self, other: "Indexes") -> int:
+    def intersection_size(self, other: "IndexSet") -> int:
         """Count the indexes that are in both sets."""
         return len(self) + len(other) - len(self | other)
 
-    def free(self, completions: int, count: int) -> list[int]:
+    def first_missing(self, completions: int, count: int) -> list[int]:
         """Return the first `count` indexes below `completions` that are not in the set."""
         found: list[int] = []
         begin = 0
@@ -64,12 +64,12 @@ class Indexes:
         return found
 
 
-def indexes(numbers: Iterable[int]) -> Indexes:
-    """Return the `Indexes` set that contains `numbers`."""
-    return Indexes(_join((number, number) for number in numbers))
+def build_index_set(numbers: Iterable[int]) -> IndexSet:
+    """Return the `IndexSet` set that contains `numbers`."""
+    return IndexSet(_merge_intervals((number, number) for number in numbers))
 
 
-def _join(intervals: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+def _merge_intervals(intervals: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     """Sort intervals, and merge adjacent ones."""
     joined: list[tuple[int, int]] = []
     for first, last in sorted(intervals):
@@ -80,7 +80,7 @@ def _join(intervals: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     return tuple(joined)
 
 
-def _text(interval: tuple[int, int]) -> str:
+def _format_interval(interval: tuple[int, int]) -> str:
     first, last = interval
     if first == last:
         return str(first)

@@ -18,11 +18,11 @@ from wherry.control.framework import (
     Source,
     controller_uid_index,
 )
-from wherry.controllers.job.pod import is_tracked, release
+from wherry.controllers.job.pod import has_tracking_finalizer, remove_finalizer_patch
 from wherry.controllers.job.views import Job
 
 
-def _job_of(caches: Caches, pod: Pod) -> Job | None:
+def _owning_job(caches: Caches, pod: Pod) -> Job | None:
     ref = pod.metadata.controller
     job: Job | None = caches[JOB].get(f"{pod.metadata.namespace}/{ref.name}") if ref else None
     return job if ref is not None and job is not None and job.metadata.uid == ref.uid else None
@@ -36,23 +36,23 @@ def is_abandoned(pod: Pod, job: Job | None) -> bool:
         job: The Job that controls it, None where there is none (any more).
     """
     ref = pod.metadata.controller
-    if not is_tracked(pod) or (ref is not None and ref.kind != JOB.kind):
+    if not has_tracking_finalizer(pod) or (ref is not None and ref.kind != JOB.kind):
         return False
-    return job is None or (job.ours and job.ended is not None)
+    return job is None or (job.is_managed_by_builtin and job.finished_condition is not None)
 
 
 def _pod_keys(caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str]:
-    gone = new is None or not is_abandoned(new, _job_of(caches, new))
+    gone = new is None or not is_abandoned(new, _owning_job(caches, new))
     return () if gone or new is None else (new.metadata.key,)
 
 
 def _job_keys(caches: Caches, old: Job | None, new: Job | None) -> Sequence[str]:
     """Return the keys of the pods that a deleted or finished Job left with its finalizer."""
     job = new or old
-    if job is None or (new is not None and new.ended is None):
+    if job is None or (new is not None and new.finished_condition is None):
         return ()
     pods: Sequence[Pod] = caches[POD].by_index(CONTROLLER_UID, job.metadata.uid)
-    return [pod.metadata.key for pod in pods if is_tracked(pod)]
+    return [pod.metadata.key for pod in pods if has_tracking_finalizer(pod)]
 
 
 class JobOrphanController:
@@ -72,11 +72,11 @@ class JobOrphanController:
         pod: Pod | None = env.caches[POD].get(key)
         if pod is None or not env.current:
             return Result()
-        job, ref = _job_of(env.caches, pod), pod.metadata.controller
+        job, ref = _owning_job(env.caches, pod), pod.metadata.controller
         if not is_abandoned(pod, job):
             return Result()
         if job is None and ref is not None:
             live = await env.fetch(JOB, ref.name, pod.metadata.namespace)
             if live is not None and live.metadata.uid == ref.uid:
                 return Result(again_s=1.0)
-        return Result([release(pod)])
+        return Result([remove_finalizer_patch(pod)])

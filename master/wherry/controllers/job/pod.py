@@ -28,23 +28,23 @@ _LONGEST_PREFIX: Final = 58
 name has 63."""
 
 
-def is_tracked(pod: Pod) -> bool:
+def has_tracking_finalizer(pod: Pod) -> bool:
     """Tell whether the pod has the finalizer `batch.kubernetes.io/job-tracking`."""
     return TRACKING in pod.metadata.finalizers
 
 
-def index_of(pod: Pod) -> int | None:
+def completion_index(pod: Pod) -> int | None:
     """Return the completion index, None where the pod has none."""
     text = pod.metadata.annotations.get(INDEX, "")
     return int(text) if text.isascii() and text.isdecimal() else None
 
 
-def failures_before(pod: Pod) -> tuple[int, int]:
+def earlier_index_failures(pod: Pod) -> tuple[int, int]:
     """Return the (counted, ignored) earlier failures of the pod's index, from its annotations."""
-    return _number(pod, INDEX_FAILURES), _number(pod, INDEX_IGNORED)
+    return _integer_annotation(pod, INDEX_FAILURES), _integer_annotation(pod, INDEX_IGNORED)
 
 
-def _number(pod: Pod, annotation: str) -> int:
+def _integer_annotation(pod: Pod, annotation: str) -> int:
     text = pod.metadata.annotations.get(annotation, "")
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= 10 else 0
 
@@ -64,12 +64,12 @@ def finished_at(pod: Pod) -> float:
     return parse_time(meta.creation_timestamp) if meta.creation_timestamp else 0.0
 
 
-def release(pod: Pod) -> Patch:
+def remove_finalizer_patch(pod: Pod) -> Patch:
     """Return the patch that removes the pod's job-tracking finalizer, at its resourceVersion."""
-    return set_finalizers(pod, tracked=False)
+    return tracking_finalizer_patch(pod, tracked=False)
 
 
-def set_finalizers(pod: Pod, *, tracked: bool) -> Patch:
+def tracking_finalizer_patch(pod: Pod, *, tracked: bool) -> Patch:
     """Return the patch that adds (`tracked`) or removes the pod's job-tracking finalizer."""
     meta = pod.metadata
     others = [name for name in meta.finalizers if name != TRACKING]
@@ -83,7 +83,7 @@ def new_pod(job: Job, index: int | None = None, failures: tuple[int, int] | None
     Args:
         job: The Job.
         index: The completion index of an Indexed Job's pod.
-        failures: See `failures_before`, where failures are counted for each index.
+        failures: See `earlier_index_failures`, where failures are counted for each index.
     """
     template = job.spec.template
     meta: Mapping[str, Any] = template.get("metadata") or {}
@@ -92,7 +92,7 @@ def new_pod(job: Job, index: int | None = None, failures: tuple[int, int] | None
     prefix = generate_name(job.metadata.name)
     if index is not None:
         labels[INDEX] = annotations[INDEX] = str(index)
-        spec = _with_index(spec, f"{job.metadata.name}-{index}")
+        spec = _with_hostname_and_index(spec, f"{job.metadata.name}-{index}")
         ending = f"-{index}-"
         prefix = job.metadata.name[: _LONGEST_PREFIX - len(ending)] + ending
     if failures is not None:
@@ -116,17 +116,17 @@ def new_pod(job: Job, index: int | None = None, failures: tuple[int, int] | None
     }
 
 
-def _with_index(spec: Json, host_name: str) -> Json:
+def _with_hostname_and_index(spec: Json, host_name: str) -> Json:
     """Return the pod's spec with its host name, and its index in every container's environment."""
     containers = {
-        field: [_with_variable(container) for container in spec[field]]
+        field: [_with_index_env_var(container) for container in spec[field]]
         for field in ("initContainers", "containers")
         if spec.get(field)
     }
     return {**spec, **containers, "hostname": host_name}
 
 
-def _with_variable(container: Json) -> Json:
+def _with_index_env_var(container: Json) -> Json:
     variables = container.get("env") or []
     if any(variable.get("name") == _INDEX_VARIABLE for variable in variables):
         return container

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from wherry.api.objects import ContainerStatus, Pod
-from wherry.controllers.job.indexes import Indexes
+from wherry.controllers.job.indexes import IndexSet
 from wherry.controllers.job.views import ExitCodes, FailureRule, Job
 
 COUNT: Final = "Count"
@@ -16,35 +16,35 @@ FAIL_JOB: Final = "FailJob"
 IGNORE: Final = "Ignore"
 
 
-def action_for(job: Job, pod: Pod) -> str:
+def failure_policy_action(job: Job, pod: Pod) -> str:
     """Return the pod failure policy's action for a failed pod; Count if no rule matches."""
-    return _judge(job, pod)[0]
+    return _match_failure_policy(job, pod)[0]
 
 
 def reason_to_fail(job: Job, failed: Iterable[Pod]) -> str:
     """Return why one of the failed pods fails the whole Job, "" if none does."""
     if job.spec.pod_failure_policy is None:
         return ""
-    judged = (_judge(job, pod) for pod in failed)
+    judged = (_match_failure_policy(job, pod) for pod in failed)
     return next((why for action, why in judged if action == FAIL_JOB), "")
 
 
-def _judge(job: Job, pod: Pod) -> tuple[str, str]:
+def _match_failure_policy(job: Job, pod: Pod) -> tuple[str, str]:
     policy = job.spec.pod_failure_policy
     for number, rule in enumerate(policy.rules if policy is not None else ()):
-        fits = _fits(rule, pod)
+        fits = _describe_rule_match(rule, pod)
         if fits:
             return rule.action, f"{fits} matching {rule.action} rule at index {number}"
     return COUNT, ""
 
 
-def _fits(rule: FailureRule, pod: Pod) -> str:
+def _describe_rule_match(rule: FailureRule, pod: Pod) -> str:
     """Describe how the pod matches the rule; return "" if it does not match."""
     meta, status = pod.metadata, pod.status
     if rule.on_exit_codes is not None:
         for container in (*status.container_statuses, *status.init_container_statuses):
             code = _exit_code(container)
-            if code and _names(rule.on_exit_codes, container.name, code):
+            if code and _exit_code_matches(rule.on_exit_codes, container.name, code):
                 return (
                     f"Container {container.name} for pod {meta.namespace}/{meta.name} failed "
                     f"with exit code {code}"
@@ -62,22 +62,22 @@ def _exit_code(container: ContainerStatus) -> int:
     return code
 
 
-def _names(codes: ExitCodes, container: str, code: int) -> bool:
+def _exit_code_matches(codes: ExitCodes, container: str, code: int) -> bool:
     meant = codes.container_name in (None, container)
     return meant and (code in codes.values) == (codes.operator == "In")
 
 
-def success_rule(job: Job, succeeded: Indexes) -> int | None:
+def first_met_success_rule(job: Job, succeeded: IndexSet) -> int | None:
     """Return the number of the first rule of the success policy that is met, None if none is."""
     policy, completions = job.spec.success_policy, job.spec.completions or 0
     for number, rule in enumerate(policy.rules if policy is not None and succeeded else ()):
         if rule.succeeded_indexes is None:
             enough, done = rule.succeeded_count, len(succeeded)
         else:
-            wanted = Indexes.parse(rule.succeeded_indexes, completions)
+            wanted = IndexSet.parse(rule.succeeded_indexes, completions)
             if not wanted:
                 continue
-            enough, done = rule.succeeded_count, wanted.common(succeeded)
+            enough, done = rule.succeeded_count, wanted.intersection_size(succeeded)
             if done == len(wanted):
                 return number
         if enough is not None and done >= enough:

@@ -25,16 +25,21 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.api.objects import Pod
-from wherry.controllers.job.indexes import Indexes, indexes
-from wherry.controllers.job.pod import failures_before, finished_at, index_of, is_tracked
-from wherry.controllers.job.policy import FAIL_INDEX, IGNORE, action_for
+from wherry.controllers.job.indexes import IndexSet, build_index_set
+from wherry.controllers.job.pod import (
+    completion_index,
+    earlier_index_failures,
+    finished_at,
+    has_tracking_finalizer,
+)
+from wherry.controllers.job.policy import FAIL_INDEX, IGNORE, failure_policy_action
 from wherry.controllers.job.views import Job, JobStatus, UncountedPods
 
 MAX_UNCOUNTED: Final = 500
 """Uids in the status at once, and so pods counted in one pass: the status stays below 20 KB."""
 
 
-class Verdict(Enum):
+class PodOutcome(Enum):
     """How a pod that still has its tracking finalizer is counted."""
 
     RUNNING = auto()
@@ -45,7 +50,7 @@ class Verdict(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Tally:
+class JobPodCounts:
     """The count of a Job's succeeded and failed pods, and the pods whose finalizer may go.
 
     Attributes:
@@ -63,8 +68,8 @@ class Tally:
     status: JobStatus
     succeeded: int
     failed: int
-    done: Indexes
-    lost: Indexes
+    done: IndexSet
+    lost: IndexSet
     retried: dict[int, Pod]
     release: list[Pod]
     unfinished: bool
@@ -93,48 +98,52 @@ def has_failed(job: Job, pod: Pod) -> bool:
 
 def valid_index(job: Job, pod: Pod) -> int | None:
     """Return the pod's completion index; None if it has none or one beyond `completions`."""
-    index = index_of(pod)
+    index = completion_index(pod)
     return index if index is not None and index < (job.spec.completions or 0) else None
 
 
-def judge(job: Job, pod: Pod) -> Verdict:
+def classify_tracked_pod(job: Job, pod: Pod) -> PodOutcome:
     """Return how a pod with the tracking finalizer is counted."""
     if pod.active:
-        return Verdict.DROPPED if job.metadata.deleting else Verdict.RUNNING
-    if job.indexed and valid_index(job, pod) is None:
-        return Verdict.DROPPED
+        return PodOutcome.DROPPED if job.metadata.deleting else PodOutcome.RUNNING
+    if job.is_indexed and valid_index(job, pod) is None:
+        return PodOutcome.DROPPED
     if pod.status.phase == "Succeeded":
-        return Verdict.SUCCEEDED
-    if job.true("SuccessCriteriaMet") and pod.metadata.deleting:
-        return Verdict.DROPPED  # stopped because the others were enough
-    if has_failed(job, pod) or job.true("FailureTarget"):
-        return Verdict.FAILED
-    return Verdict.DROPPED if job.metadata.deleting else Verdict.RUNNING
+        return PodOutcome.SUCCEEDED
+    if job.true_condition("SuccessCriteriaMet") and pod.metadata.deleting:
+        return PodOutcome.DROPPED  # stopped because the others were enough
+    if has_failed(job, pod) or job.true_condition("FailureTarget"):
+        return PodOutcome.FAILED
+    return PodOutcome.DROPPED if job.metadata.deleting else PodOutcome.RUNNING
 
 
-def tally(job: Job, pods: Sequence[Pod]) -> Tally:
+def count_finished_pods(job: Job, pods: Sequence[Pod]) -> JobPodCounts:
     """Count the Job's succeeded and failed pods, and choose those that lose their finalizer."""
-    tracked = [pod for pod in pods if is_tracked(pod)]
-    judged = [(pod, judge(job, pod)) for pod in tracked]
+    tracked = [pod for pod in pods if has_tracking_finalizer(pod)]
+    judged = [(pod, classify_tracked_pod(job, pod)) for pod in tracked]
     uncounted = job.status.uncounted_terminated_pods
     named = {*uncounted.succeeded, *uncounted.failed}
-    won = [p for p, v in judged if v is Verdict.SUCCEEDED and p.metadata.uid not in named]
-    ended = [p for p, v in judged if v is Verdict.FAILED]
-    new = [p for p in ended if p.metadata.uid not in named and action_for(job, p) != IGNORE]
+    won = [p for p, v in judged if v is PodOutcome.SUCCEEDED and p.metadata.uid not in named]
+    ended = [p for p, v in judged if v is PodOutcome.FAILED]
+    new = [
+        p for p in ended if p.metadata.uid not in named and failure_policy_action(job, p) != IGNORE
+    ]
 
-    done, lost = _indexes(job, won, ended)
-    retried = _retried(job, pods, ended, done, lost)
+    done, lost = _completed_and_failed_indexes(job, won, ended)
+    retried = _pods_awaiting_replacement(job, pods, ended, done, lost)
     waiting = {pod.metadata.uid for pod in retried.values()}
-    over = [p for p, v in judged if v is not Verdict.RUNNING and p.metadata.uid not in waiting]
+    over = [p for p, v in judged if v is not PodOutcome.RUNNING and p.metadata.uid not in waiting]
     release = over[:MAX_UNCOUNTED]
-    status = _name(_moved(job, tracked), release, [] if job.indexed else won, new)
+    status = _add_uncounted_pods(
+        _flush_uncounted_pods(job, tracked), release, [] if job.is_indexed else won, new
+    )
     succeeded = job.status.succeeded + len(uncounted.succeeded) + len(won)
-    if job.indexed:
+    if job.is_indexed:
         succeeded = len(done)
         status = replace(status, succeeded=succeeded, completed_indexes=str(done))
     if job.spec.backoff_limit_per_index is not None:
         status = replace(status, failed_indexes=str(lost))
-    return Tally(
+    return JobPodCounts(
         status=status,
         succeeded=succeeded,
         failed=job.status.failed + len(uncounted.failed) + len(new),
@@ -146,7 +155,7 @@ def tally(job: Job, pods: Sequence[Pod]) -> Tally:
     )
 
 
-def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
+def _flush_uncounted_pods(job: Job, tracked: Sequence[Pod]) -> JobStatus:
     """Move uids from `uncountedTerminatedPods` into the Job's `succeeded` and `failed`.
 
     Only pods that are gone or have lost their tracking finalizer are moved.
@@ -163,7 +172,7 @@ def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
     )
 
 
-def _name(
+def _add_uncounted_pods(
     status: JobStatus, release: Sequence[Pod], won: Sequence[Pod], failed: Sequence[Pod]
 ) -> JobStatus:
     """Add the uids of the pods that are to be released to `uncountedTerminatedPods`."""
@@ -174,30 +183,32 @@ def _name(
     return replace(status, uncounted_terminated_pods=uncounted)
 
 
-def _indexes(job: Job, won: Sequence[Pod], ended: Sequence[Pod]) -> tuple[Indexes, Indexes]:
+def _completed_and_failed_indexes(
+    job: Job, won: Sequence[Pod], ended: Sequence[Pod]
+) -> tuple[IndexSet, IndexSet]:
     """Return a Job's completed indexes and its permanently failed indexes, which are disjoint."""
-    if not job.indexed:
-        return Indexes(), Indexes()
+    if not job.is_indexed:
+        return IndexSet(), IndexSet()
     completions = job.spec.completions or 0
-    done = Indexes.parse(job.status.completed_indexes, completions)
-    lost = Indexes.parse(job.status.failed_indexes, completions)
+    done = IndexSet.parse(job.status.completed_indexes, completions)
+    lost = IndexSet.parse(job.status.failed_indexes, completions)
     found = {valid_index(job, pod) for pod in won}
-    done |= indexes(index for index in found if index is not None and index not in lost)
+    done |= build_index_set(index for index in found if index is not None and index not in lost)
     if job.spec.backoff_limit_per_index is None:
-        return done, Indexes()
+        return done, IndexSet()
     found = {valid_index(job, pod) for pod in ended if _fails_its_index(job, pod)}
-    return done, lost | indexes(i for i in found if i is not None and i not in done)
+    return done, lost | build_index_set(i for i in found if i is not None and i not in done)
 
 
 def _fails_its_index(job: Job, pod: Pod) -> bool:
-    action = action_for(job, pod)
-    counted, _ignored = failures_before(pod)
+    action = failure_policy_action(job, pod)
+    counted, _ignored = earlier_index_failures(pod)
     past = action != IGNORE and counted >= (job.spec.backoff_limit_per_index or 0)
     return action == FAIL_INDEX or past
 
 
-def _retried(
-    job: Job, pods: Sequence[Pod], ended: Sequence[Pod], done: Indexes, lost: Indexes
+def _pods_awaiting_replacement(
+    job: Job, pods: Sequence[Pod], ended: Sequence[Pod], done: IndexSet, lost: IndexSet
 ) -> dict[int, Pod]:
     """Return, by index, the last failed pod of each index that still awaits a replacement.
 
@@ -205,11 +216,11 @@ def _retried(
     """
     if job.spec.backoff_limit_per_index is None or job.metadata.deleting:
         return {}
-    if job.true("FailureTarget") or job.true("SuccessCriteriaMet"):
+    if job.true_condition("FailureTarget") or job.true_condition("SuccessCriteriaMet"):
         return {}
-    running = {index_of(pod) for pod in pods if pod.active}
+    running = {completion_index(pod) for pod in pods if pod.active}
     last: dict[int, Pod] = {}
-    for pod in sorted(ended, key=lambda pod: (sum(failures_before(pod)), finished_at(pod))):
+    for pod in sorted(ended, key=lambda pod: (sum(earlier_index_failures(pod)), finished_at(pod))):
         index = valid_index(job, pod)
         if index is not None and not (index in running or index in done or index in lost):
             last[index] = pod

@@ -101,21 +101,21 @@ class Job(View, frozen=True):
     status: JobStatus = JobStatus()
 
     @property
-    def indexed(self) -> bool:
+    def is_indexed(self) -> bool:
         """Tell whether the Job's completion mode is Indexed."""
         return self.spec.completion_mode == "Indexed"
 
     @property
-    def ours(self) -> bool:
+    def is_managed_by_builtin(self) -> bool:
         """Tell whether the built-in controller manages this Job."""
         return self.spec.managed_by in (None, JOB_CONTROLLER)
 
     @property
-    def ended(self) -> Condition | None:
+    def finished_condition(self) -> Condition | None:
         """Return the Job's true Complete or Failed condition, or None if it is unfinished."""
-        return self.true("Complete") or self.true("Failed")
+        return self.true_condition("Complete") or self.true_condition("Failed")
 
-    def true(self, type_: str) -> Condition | None:
+    def true_condition(self, type_: str) -> Condition | None:
         """Return the Job's condition `type_` if its status is True, otherwise None."""
         held = (c for c in self.status.conditions if c.type == type_ and c.status == "True")
         return next(held, None)

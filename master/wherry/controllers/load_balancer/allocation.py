@@ -21,13 +21,13 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Node, Service, cluster_ports
-from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, Settings
+from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, LoadBalancerSettings
 from wherry.controllers.load_balancer.wishes import (
     ENABLE_LABEL,
     annotated_addresses,
     enabled_nodes,
+    requested_addresses,
     sharing_key,
-    wanted_addresses,
     why_not_shared,
 )
 
@@ -47,7 +47,7 @@ HostPorts = Mapping[Port, Collection[str]]
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class AddressDecision:
     """A Service's load balancer addresses, or why it gets none, with its condition's reason."""
 
     reason: str
@@ -59,12 +59,12 @@ class Decision:
     """What the Service asks for by an annotation, and does not get."""
 
 
-class Allocator:
+class AddressAllocator:
     """Allocates load balancer addresses in one pass; `services` must be sorted oldest first."""
 
     def __init__(
         self,
-        settings: Settings,
+        settings: LoadBalancerSettings,
         services: Sequence[Service],
         nodes: Sequence[Node],
         masters: Collection[str],
@@ -74,7 +74,7 @@ class Allocator:
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
         taken = self._hosts | settings.reserved_addresses
         self._pool = [address for address in settings.pool if address not in taken]
-        self._requested = {address for each in services for address in wanted_addresses(each)}
+        self._requested = {address for each in services for address in requested_addresses(each)}
         self._holders: dict[Port, str] = {}  # of the nodes' ports
         self._sharers = defaultdict[str, list[Service]](list)  # by address, the oldest first
         self._pool_holders: dict[tuple[str, Port], str] = {}  # by address and port
@@ -89,40 +89,40 @@ class Allocator:
                     else:
                         self._pool_holders.setdefault((each.ip, (port.protocol, port.port)), key)
 
-    def from_pool(self, service: Service) -> Decision:
+    def allocate_from_pool(self, service: Service) -> AddressDecision:
         """Allocate a pool address: the requested one, else the present one, else a free one.
 
         Older releases ignored MetalLB's annotation. A Service therefore keeps the address that it
         has while the annotated one cannot be had.
         """
-        if IPV4 not in families_of(service):
-            return Decision("NoPoolAddress", obstacle="the pool has only IPv4 addresses")
-        wanted = wanted_addresses(service)
+        if IPV4 not in service_ip_families(service):
+            return AddressDecision("NoPoolAddress", obstacle="the pool has only IPv4 addresses")
+        wanted = requested_addresses(service)
         held = [address for address in addresses_of(service) if address in self._pool]
         if not wanted:
             shared = [a for a in self._pool if self._sharers[a]] if sharing_key(service) else []
             free = (address for address in self._pool if address not in self._requested)
             for address in (*held, *shared, *free):
-                if not self._obstacle(service, address):
-                    return self._take(service, address)
+                if not self._why_address_unavailable(service, address):
+                    return self._claim_address(service, address)
             obstacle = f"no address is free in the pool of ConfigMap {CONFIG_MAP_KEY}"
-            return Decision("NoPoolAddress", obstacle=obstacle)
+            return AddressDecision("NoPoolAddress", obstacle=obstacle)
         if wanted[0] in self._settings.reserved_addresses:
             why = "it is the --api-address of the masters"
         elif wanted[0] not in self._pool:
             why = "it is a node's" if wanted[0] in self._hosts else "add it to the key addresses"
-        elif not (why := self._obstacle(service, wanted[0])):
+        elif not (why := self._why_address_unavailable(service, wanted[0])):
             rest = ", ".join(wanted[1:])
-            return self._take(
+            return self._claim_address(
                 service, wanted[0], rest and f"{rest}: at most one IPv4 address is supported"
             )
         obstacle = f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: {why}"
         for address in held if annotated_addresses(service) else ():
-            if not self._obstacle(service, address):
-                return self._take(service, address, obstacle)
-        return Decision("NoPoolAddress", obstacle=obstacle)
+            if not self._why_address_unavailable(service, address):
+                return self._claim_address(service, address, obstacle)
+        return AddressDecision("NoPoolAddress", obstacle=obstacle)
 
-    def _obstacle(self, service: Service, address: str) -> str:
+    def _why_address_unavailable(self, service: Service, address: str) -> str:
         """Return why the Service cannot have the pool address `address`; "" if it can."""
         taken = self._taken_ports(service, address)
         for other in self._sharers[address]:
@@ -142,20 +142,20 @@ class Allocator:
                 taken[port] = f"port {each.port}/{each.protocol} is taken by Service {holder}"
         return taken
 
-    def _take(self, service: Service, address: str, unmet: str = "") -> Decision:
+    def _claim_address(self, service: Service, address: str, unmet: str = "") -> AddressDecision:
         if not any(other is service for other in self._sharers[address]):
             self._sharers[address].append(service)
         for each in service.spec.ports:
             self._pool_holders.setdefault(
                 (address, (each.protocol, each.port)), service.metadata.key
             )
-        return Decision(
+        return AddressDecision(
             POOL_ADDRESS, [address], refused=self._taken_ports(service, address), unmet=unmet
         )
 
-    def from_nodes(
+    def allocate_node_addresses(
         self, service: Service, *, host_ports: HostPorts, serving: Collection[str]
-    ) -> Decision:
+    ) -> AddressDecision:
         """Return the addresses of the nodes that can take the Service's traffic.
 
         Args:
@@ -167,13 +167,13 @@ class Allocator:
         granted = host_ports.keys() - refused.keys()
         # One more port must not take a working Service off the network.
         if refused and not (granted and origin_of(service) == NODE_ADDRESSES):
-            return Decision("PortConflict", obstacle=next(iter(refused.values())))
+            return AddressDecision("PortConflict", obstacle=next(iter(refused.values())))
         occupied = {node for port in granted for node in host_ports[port]}
-        wanted, unmet = wanted_addresses(service), ""
+        wanted, unmet = requested_addresses(service), ""
         if wanted and self._hosts.isdisjoint(wanted):
             unmet = f"{wanted[0]!r} is not a node's address: add it to {_ADDRESSES}"
             if origin_of(service) != NODE_ADDRESSES or not annotated_addresses(service):
-                return Decision("NoPoolAddress", obstacle=unmet)
+                return AddressDecision("NoPoolAddress", obstacle=unmet)
             wanted = []
         enabled = enabled_nodes(service, self._nodes)
         offers = [
@@ -183,7 +183,9 @@ class Allocator:
             if (addresses := _node_addresses(node, service, wanted))
         ]
         local = service.spec.external_traffic_policy == "Local"
-        chosen = [a for n, a in offers if is_ready(n) and (not local or n.metadata.name in serving)]
+        chosen = [
+            a for n, a in offers if is_node_ready(n) and (not local or n.metadata.name in serving)
+        ]
         if not chosen and origin_of(service) == NODE_ADDRESSES:
             # An outage must not hand the ports to a Service that waits for them.
             chosen = [a for _, a in offers if a[0] in addresses_of(service)]
@@ -195,11 +197,13 @@ class Allocator:
                 needs.append(f"has address {wanted[0]!r}")
             if enabled is not self._nodes:
                 needs.append(f"has the labels {ENABLE_LABEL} and lbpool")
-            return Decision("NoNode", obstacle=f"there is no node that {' and '.join(needs)}")
+            return AddressDecision(
+                "NoNode", obstacle=f"there is no node that {' and '.join(needs)}"
+            )
         for port in granted:
             self._holders[port] = service.metadata.key
         unique = dict.fromkeys(address for each in chosen[:MAX_NODES] for address in each)
-        return Decision(NODE_ADDRESSES, list(unique), refused=refused, unmet=unmet)
+        return AddressDecision(NODE_ADDRESSES, list(unique), refused=refused, unmet=unmet)
 
     def _port_conflicts(
         self, service: Service, host_ports: HostPorts
@@ -222,12 +226,12 @@ class Allocator:
                 yield port, f"{name} is the hostPort of a pod"
 
 
-def families_of(service: Service) -> Sequence[str]:
+def service_ip_families(service: Service) -> Sequence[str]:
     """Return the IP families of a Service."""
     return service.spec.ip_families or (IPV4,)
 
 
-def is_ready(node: Node) -> bool:
+def is_node_ready(node: Node) -> bool:
     """Tell whether the node's Ready condition is True."""
     return any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
 
@@ -237,6 +241,6 @@ def _node_addresses(node: Node, service: Service, wanted: Collection[str]) -> li
         each.address
         for each in node.status.addresses
         if each.type in ("InternalIP", "ExternalIP")
-        and family_of(each.address) in families_of(service)
+        and family_of(each.address) in service_ip_families(service)
         and (not wanted or each.address in wanted)
     ]

@@ -45,12 +45,17 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
+from wherry.controllers.load_balancer.allocation import (
+    AddressAllocator,
+    AddressDecision,
+    is_node_ready,
+    service_ip_families,
+)
 from wherry.controllers.load_balancer.settings import (
     CONFIG_MAP_KEY,
     NODES,
     POOL,
-    Settings,
+    LoadBalancerSettings,
     parse_settings,
 )
 from wherry.controllers.load_balancer.wishes import ENABLE_LABEL, POOL_LABEL, metallb_classes
@@ -61,14 +66,14 @@ _HOST_PORT: Final = "hostPort"
 _METALLB: Final = "metallb"
 _METALLB_POOLS: Final = "ipaddresspools.metallb.io"
 _SERVICE: Final = "service"
-_LEFT_TO_METALLB: Final = Decision(
+_LEFT_TO_METALLB: Final = AddressDecision(
     "LeftToMetalLB",
     obstacle="MetalLB has removed Wherry's address, because it serves every Service without a "
     "loadBalancerClass: give MetalLB an IPAddressPool, or start it with --lb-class",
 )
 
 
-def _balanced(service: Service) -> tuple[str, ...]:
+def _load_balancer_index(service: Service) -> tuple[str, ...]:
     return (_ALL,) if service.spec.type == "LoadBalancer" or condition_of(service) else ()
 
 
@@ -78,20 +83,20 @@ def _host_ports(pod: Pod) -> list[str]:
     return ports if ports and pod.spec.node_name and not pod.finished else []
 
 
-def _service_of(piece: EndpointSlice) -> tuple[str]:
+def _slice_service_index(piece: EndpointSlice) -> tuple[str]:
     return (f"{piece.metadata.namespace}/{piece.metadata.labels.get(SERVICE_NAME_LABEL)}",)
 
 
-def _node_facts(node: Node) -> object:
+def _relevant_node_fields(node: Node) -> object:
     labels = [node.metadata.labels.get(each) for each in (EXCLUDE_LABEL, ENABLE_LABEL, POOL_LABEL)]
-    return is_ready(node), node.status.addresses, labels
+    return is_node_ready(node), node.status.addresses, labels
 
 
-def _if_metallb(deployment: Deployment) -> tuple[str, ...]:
+def _metallb_index(deployment: Deployment) -> tuple[str, ...]:
     return (_ALL,) if metallb_classes([deployment]) else ()
 
 
-def _on_change(facts: Callable[[Any], object]) -> Keys:
+def _keys_on_change(facts: Callable[[Any], object]) -> Keys:
     """Return a key function that wakes the controller when `facts` of an object change."""
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
@@ -102,8 +107,12 @@ def _on_change(facts: Callable[[Any], object]) -> Keys:
 
 
 def _slice_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    service = caches[SERVICE].get(*_service_of(new or old))
-    return _balanced(service) if service and service.spec.external_traffic_policy == "Local" else ()
+    service = caches[SERVICE].get(*_slice_service_index(new or old))
+    return (
+        _load_balancer_index(service)
+        if service and service.spec.external_traffic_policy == "Local"
+        else ()
+    )
 
 
 class LoadBalancerController:
@@ -115,19 +124,21 @@ class LoadBalancerController:
 
     name = "service-lb-controller"
     sources = (
-        Source(SERVICE, _on_change(lambda service: _balanced(service) and service)),
-        Source(CONFIG_MAP, _on_change(lambda c: c.metadata.key == CONFIG_MAP_KEY and c.data)),
-        Source(NODE, _on_change(_node_facts), delay_s=0.2),
-        Source(POD, _on_change(_host_ports)),
+        Source(SERVICE, _keys_on_change(lambda service: _load_balancer_index(service) and service)),
+        Source(CONFIG_MAP, _keys_on_change(lambda c: c.metadata.key == CONFIG_MAP_KEY and c.data)),
+        Source(NODE, _keys_on_change(_relevant_node_fields), delay_s=0.2),
+        Source(POD, _keys_on_change(_host_ports)),
         Source(ENDPOINT_SLICE, _slice_keys),
-        Source(DEPLOYMENT, _on_change(lambda deployment: metallb_classes([deployment]))),
-        Source(CUSTOM_RESOURCE_DEFINITION, _on_change(lambda d: d.metadata.name == _METALLB_POOLS)),
+        Source(DEPLOYMENT, _keys_on_change(lambda deployment: metallb_classes([deployment]))),
+        Source(
+            CUSTOM_RESOURCE_DEFINITION, _keys_on_change(lambda d: d.metadata.name == _METALLB_POOLS)
+        ),
     )
     indices = (
-        Index(SERVICE, _ALL, _balanced),
+        Index(SERVICE, _ALL, _load_balancer_index),
         Index(POD, _HOST_PORT, _host_ports),
-        Index(ENDPOINT_SLICE, _SERVICE, _service_of),
-        Index(DEPLOYMENT, _METALLB, _if_metallb),
+        Index(ENDPOINT_SLICE, _SERVICE, _slice_service_index),
+        Index(DEPLOYMENT, _METALLB, _metallb_index),
     )
 
     def __init__(
@@ -149,7 +160,7 @@ class LoadBalancerController:
         try:
             settings = parse_settings(config.data, "none" if "" in metallb else NODES)
         except ValueError as error:
-            return Result(list(_misconfigured(config, str(error), services, env.now)))
+            return Result(list(_invalid_config_actions(config, str(error), services, env.now)))
         if not services:
             return Result()
         settings = replace(
@@ -157,20 +168,24 @@ class LoadBalancerController:
             reserved_ports=settings.reserved_ports | self._reserved_ports,
             reserved_addresses=self._reserved_addresses,
         )
-        masters = [a for e in _endpoints(env.caches, "default/kubernetes") for a in e.addresses]
-        allocator = Allocator(settings, services, env.caches[NODE].values(), masters)
+        masters = [
+            a for e in _service_endpoints(env.caches, "default/kubernetes") for a in e.addresses
+        ]
+        allocator = AddressAllocator(settings, services, env.caches[NODE].values(), masters)
         actions: list[Action] = []
         for service in services:
-            chosen = _class_of(service, settings, metallb=bool(metallb))
+            chosen = _effective_class(service, settings, metallb=bool(metallb))
             if chosen in (POOL, NODES) and "" in metallb and _is_cleared_by_metallb(service):
-                actions += _publish(service, _LEFT_TO_METALLB, env.now)
+                actions += _status_actions(service, _LEFT_TO_METALLB, env.now)
             elif chosen == POOL:
-                actions += _publish(service, allocator.from_pool(service), env.now)
+                actions += _status_actions(service, allocator.allocate_from_pool(service), env.now)
             elif chosen == NODES:
-                actions += _publish(service, _from_nodes(allocator, service, env.caches), env.now)
+                actions += _status_actions(
+                    service, _allocate_from_nodes(allocator, service, env.caches), env.now
+                )
             elif condition_of(service):
                 ours = {"loadBalancer": {"ingress": None}} if origin_of(service) else {}
-                actions.append(_patch(service, [], ours))
+                actions.append(_status_patch(service, [], ours))
         return Result(actions)
 
 
@@ -196,7 +211,9 @@ def _is_cleared_by_metallb(service: Service) -> bool:
     return condition.status == "True" or condition.reason == _LEFT_TO_METALLB.reason
 
 
-def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
+def _effective_class(
+    service: Service, settings: LoadBalancerSettings, *, metallb: bool = True
+) -> str:
     """Return the load balancer class that applies to a Service, with defaults resolved.
 
     Return "" if it is not of type LoadBalancer, or another controller has set its address.
@@ -205,49 +222,54 @@ def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> 
         return ""
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
         return POOL
-    unfit = settings.default_class == POOL and IPV4 not in families_of(service)
+    unfit = settings.default_class == POOL and IPV4 not in service_ip_families(service)
     return service.spec.load_balancer_class or (NODES if unfit else settings.default_class)
 
 
-def _misconfigured(
+def _invalid_config_actions(
     config: ConfigMap, error: str, services: Iterable[Service], now: float
 ) -> Iterator[Action]:
     """Report an invalid load balancer ConfigMap; Services keep the addresses that they have."""
-    decision = Decision("InvalidConfig", obstacle=f"ConfigMap {CONFIG_MAP_KEY}: {error}")
+    decision = AddressDecision("InvalidConfig", obstacle=f"ConfigMap {CONFIG_MAP_KEY}: {error}")
     yield Emit(reference(CONFIG_MAP, config.metadata), "Warning", decision.reason, error)
     for service in services:
-        if not addresses_of(service) and _class_of(service, Settings()) in (NODES, POOL):
-            yield from _publish(service, decision, now)
+        if not addresses_of(service) and _effective_class(service, LoadBalancerSettings()) in (
+            NODES,
+            POOL,
+        ):
+            yield from _status_actions(service, decision, now)
 
 
-def _endpoints(caches: Caches, service: str) -> list[SliceEndpoint]:
+def _service_endpoints(caches: Caches, service: str) -> list[SliceEndpoint]:
     return [
         e for each in caches[ENDPOINT_SLICE].by_index(_SERVICE, service) for e in each.endpoints
     ]
 
 
-def _from_nodes(allocator: Allocator, service: Service, caches: Caches) -> Decision:
+def _allocate_from_nodes(
+    allocator: AddressAllocator, service: Service, caches: Caches
+) -> AddressDecision:
     host_ports = {
         (port.protocol, port.port): {
             pod.spec.node_name
             for pod in caches[POD].by_index(_HOST_PORT, f"{port.port}/{port.protocol}")
-            if not _selects(service, pod)
+            if not _service_selects_pod(service, pod)
         }
         for port in service.spec.ports
     }
-    endpoints = _endpoints(caches, service.metadata.key)
+    endpoints = _service_endpoints(caches, service.metadata.key)
     serving = {e.node_name for e in endpoints if e.node_name and e.conditions.ready is not False}
-    return allocator.from_nodes(service, host_ports=host_ports, serving=serving)
+    return allocator.allocate_node_addresses(service, host_ports=host_ports, serving=serving)
 
 
-def _selects(service: Service, pod: Pod) -> bool:
+def _service_selects_pod(service: Service, pod: Pod) -> bool:
     selector = service.spec.selector
     if not selector or service.metadata.namespace != pod.metadata.namespace:
         return False
     return selector.items() <= pod.metadata.labels.items()
 
 
-def _publish(service: Service, decision: Decision, now: float) -> Iterator[Action]:
+def _status_actions(service: Service, decision: AddressDecision, now: float) -> Iterator[Action]:
     """Yield the Service's status patch and Events for `decision`; no patch if nothing changed.
 
     Proxies program only the ports that the status lists. Otherwise a Service that has the nodes'
@@ -272,7 +294,7 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     new["lastTransitionTime"] = conditions.transition_time(old, status, now)
     written = null_free(msgspec.to_builtins(ports))
     ingress = [{"ip": each, "ipMode": "VIP", "ports": written} for each in decision.addresses]
-    yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
+    yield _status_patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
     if problem := decision.obstacle or "; ".join(decision.refused.values()):
         text = f"Error syncing load balancer: {problem}"
         yield Emit(ref, "Warning", "SyncLoadBalancerFailed", text)
@@ -280,7 +302,7 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
         yield Emit(ref, "Normal", "EnsuredLoadBalancer", "Ensured load balancer")
 
 
-def _patch(service: Service, own: list[Json], status: Json) -> Patch:
+def _status_patch(service: Service, own: list[Json], status: Json) -> Patch:
     meta = service.metadata
     others = to_dict(conditions.without(service.status.conditions, CONDITION))
     body = {"status": {**status, "conditions": [*others, *own] or None}}

@@ -13,7 +13,7 @@ _MAX_ADDRESSES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class LoadBalancerSettings:
     """The load balancer's settings: address pool in order of use, default class, reserved ports."""
 
     pool: tuple[str, ...] = ()
@@ -23,7 +23,7 @@ class Settings:
     """The API servers' addresses, which no Service may get; they come from a flag."""
 
 
-def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Settings:
+def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> LoadBalancerSettings:
     """Parse the `.data` of the load balancer's ConfigMap.
 
     `default_class` applies if the data has neither `addresses` nor `defaultClass`.
@@ -37,7 +37,7 @@ def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Setti
         data.get(key, "").removeprefix("\ufeff").replace(",", " ").split() for key in _KEYS
     )
     pool: list[str] = []
-    for address in (each for text in ranges for each in _addresses(text)):
+    for address in (each for text in ranges for each in _expand_pool_entry(text)):
         pool.append(address)
         if len(pool) > _MAX_ADDRESSES:
             raise ValueError(f"addresses: more than {_MAX_ADDRESSES}")
@@ -47,10 +47,10 @@ def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Setti
     for port in ports:
         if not (port.isdecimal() and 0 < int(port) < 65536):
             raise ValueError(f"reservedPorts: {port!r} is not a port number")
-    return Settings(tuple(pool), default, frozenset(map(int, ports)))
+    return LoadBalancerSettings(tuple(pool), default, frozenset(map(int, ports)))
 
 
-def _addresses(text: str) -> Iterator[str]:
+def _expand_pool_entry(text: str) -> Iterator[str]:
     """Yield each IPv4 address of a pool entry: one address, `FIRST-LAST`, or a CIDR's hosts."""
     try:
         if "-" in text:

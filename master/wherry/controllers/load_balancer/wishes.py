@@ -13,7 +13,7 @@ ENABLE_LABEL: Final = "svccontroller.k3s.cattle.io/enablelb"
 POOL_LABEL: Final = "svccontroller.k3s.cattle.io/lbpool"
 
 
-def _annotation(service: Service, name: str) -> str:
+def _metallb_annotation(service: Service, name: str) -> str:
     values = (service.metadata.annotations.get(p + name, "").strip() for p in METALLB_PREFIXES)
     return next(filter(None, values), "")
 
@@ -22,10 +22,10 @@ def annotated_addresses(service: Service) -> list[str]:
     """Return the addresses in MetalLB's `loadBalancerIPs` annotation; [] with `loadBalancerIP`."""
     if service.spec.load_balancer_ip:
         return []
-    return _annotation(service, METALLB_ADDRESSES).replace(",", " ").split()
+    return _metallb_annotation(service, METALLB_ADDRESSES).replace(",", " ").split()
 
 
-def wanted_addresses(service: Service) -> list[str]:
+def requested_addresses(service: Service) -> list[str]:
     """Return the addresses that the Service asks for, the IPv4 ones first."""
     wanted = annotated_addresses(service) or filter(None, [service.spec.load_balancer_ip])
     return sorted(wanted, key=lambda address: family_of(address) != IPV4)
@@ -33,7 +33,7 @@ def wanted_addresses(service: Service) -> list[str]:
 
 def sharing_key(service: Service) -> str:
     """Return the value of the Service's MetalLB annotation `allow-shared-ip`, "" if absent."""
-    return _annotation(service, METALLB_SHARING)
+    return _metallb_annotation(service, METALLB_SHARING)
 
 
 def why_not_shared(service: Service, other: Service) -> str:
@@ -43,12 +43,12 @@ def why_not_shared(service: Service, other: Service) -> str:
     """
     if not sharing_key(service) or sharing_key(service) != sharing_key(other):
         return f"sharing needs the same annotation {METALLB_PREFIXES[0]}{METALLB_SHARING} on both"
-    if _backends(service) != _backends(other):
+    if _local_backends_key(service) != _local_backends_key(other):
         return "sharing needs externalTrafficPolicy Cluster on both, or Local with one selector"
     return ""
 
 
-def _backends(service: Service) -> object:
+def _local_backends_key(service: Service) -> object:
     local = service.spec.external_traffic_policy == "Local"
     return local and (service.metadata.namespace, service.spec.selector)
 

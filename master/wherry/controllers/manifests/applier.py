@@ -44,25 +44,25 @@ from wherry.client.warnings import collected
 from wherry.control.framework import reference
 from wherry.controllers.manifests.file import (
     CustomKinds,
-    Identity,
     Manifest,
     ManifestError,
-    from_text,
+    ObjectIdentity,
+    format_applied_objects,
     no_custom_kinds,
-    no_matches,
-    parse,
-    to_text,
+    no_matches_message,
+    parse_applied_objects,
+    parse_manifests,
 )
-from wherry.controllers.manifests.listing import Listing, Stamp, list_files
-from wherry.controllers.manifests.masters import OtherMasters
+from wherry.controllers.manifests.listing import DirectoryListing, Stamp, list_files
+from wherry.controllers.manifests.masters import FingerprintExchange
 from wherry.controllers.manifests.versions import (
     ALONE,
     ANNOTATION,
-    Step,
-    Version,
+    AppliedVersion,
+    ManifestAction,
+    decide_manifest_action,
     format_version,
     parse_version,
-    step,
 )
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -81,15 +81,15 @@ _decode = Decoder(Meta)
 
 
 @dataclass(slots=True)
-class _File:
+class _FileProgress:
     """The progress of applying one version of a manifest file."""
 
     stamp: Stamp
-    named: frozenset[Identity] | None = None
+    named: frozenset[ObjectIdentity] | None = None
     """The file's objects; None while they are unknown."""
     accepted: set[int] = field(default_factory=set)
     """The positions of the objects that the API server has accepted."""
-    applied: dict[Identity, str] = field(default_factory=dict)
+    applied: dict[ObjectIdentity, str] = field(default_factory=dict)
     """The objects in the file's record, with their uids."""
     record: Json | None = None
     """The reference of the file's record, for Events."""
@@ -101,15 +101,15 @@ class _File:
 
 
 @dataclass(frozen=True, slots=True)
-class _Record:
+class _AppliedRecord:
     """The parsed ConfigMap that records a manifest file's applied objects and version."""
 
-    objects: dict[Identity, str]
-    version: Version
+    objects: dict[ObjectIdentity, str]
+    version: AppliedVersion
     reference: Json
 
 
-class Manifests:
+class ManifestApplier:
     """Applies the files in the manifests directory, and applies each again when it changes.
 
     Args:
@@ -129,7 +129,7 @@ class Manifests:
         clock: Clock,
         events: EventRecorder,
         custom: CustomKinds = no_custom_kinds,
-        masters: OtherMasters | None = None,
+        masters: FingerprintExchange | None = None,
     ) -> None:
         self._masters = masters
         self._comparison = ALONE
@@ -140,8 +140,8 @@ class Manifests:
         self._api = api
         self._clock = clock
         self._events = events
-        self._listing = Listing()
-        self._files: dict[str, _File] = {}
+        self._listing = DirectoryListing()
+        self._files: dict[str, _FileProgress] = {}
         self._recorded: set[str] = set()
         """The files that may have a record."""
         self._records_listed = False
@@ -151,10 +151,10 @@ class Manifests:
     async def run(self) -> None:
         """Scan the manifests directory every 2 s and apply changes, until cancelled."""
         while True:
-            await self.look()
+            await self.scan_once()
             await asyncio.sleep(PERIOD_S)
 
-    async def look(self) -> None:
+    async def scan_once(self) -> None:
         """Scan the directory once: apply changed files that have settled, then prune.
 
         A file has settled if it is the same as at the previous scan.
@@ -164,25 +164,27 @@ class Manifests:
             log.error("cannot read %s: %s", self._directory / path, why)
         stamps = self._listing.files
         known = {name: file for name, file in self._files.items() if file.stamp == stamps.get(name)}
-        self._files = {name: known.get(name) or _File(stamp) for name, stamp in stamps.items()}
+        self._files = {
+            name: known.get(name) or _FileProgress(stamp) for name, stamp in stamps.items()
+        }
         try:
-            await self._compare(live=False)
-            await self._forget_removed()
+            await self._compare_with_other_masters(live=False)
+            await self._delete_orphaned_records()
         except (StatusError, UnavailableError) as error:
             log.warning("%s: %s", self._directory, error)
         now_s = self._clock.monotonic()
         for name, file in sorted(known.items()):
-            due = now_s >= file.retry_s or self._is_newly_served(file)
+            due = now_s >= file.retry_s or self._has_newly_served_kind(file)
             if due and not file.done and name not in self._removed:
-                file.done = await self._deploy(name, file)
+                file.done = await self._deploy_file(name, file)
                 file.retry_s = now_s + RETRY_S
         if before == self._listing and self._records_listed:
             try:
-                await self._prune()
+                await self._prune_dropped_objects()
             except (OSError, ManifestError, StatusError, UnavailableError) as error:
                 log.warning("%s: not pruned: %s", self._directory, error)
 
-    async def _compare(self, *, live: bool) -> None:
+    async def _compare_with_other_masters(self, *, live: bool) -> None:
         """Compare all masters' manifest files, and emit an Event if they keep differing.
 
         With `live`, the other masters' fingerprints are read anew, as an apply or a prune requires.
@@ -196,35 +198,42 @@ class Manifests:
                 if file.held:
                     file.retry_s = 0.0
         since_s = self._differ_since_s
-        if found.differs and found.present and since_s is not None and now_s - since_s >= _DIFFER_S:
+        if (
+            found.has_differences
+            and found.present
+            and since_s is not None
+            and now_s - since_s >= _DIFFER_S
+        ):
             self._differ_since_s = None
-            message = f"{found.cause}; nothing is pruned until they are the same; {found.remedy}"
+            message = f"{found.describe_differences}; nothing is pruned until they are the same; {found.remedy}"
             message += "; for a master that is down see 'wherry docs shared-settings'"
             log.warning("%s", message)
             self._events.event(self._masters.reference, "Warning", "ManifestsDiffer", message)
 
-    async def _forget_removed(self) -> None:
+    async def _delete_orphaned_records(self) -> None:
         """Delete the record ConfigMaps of manifest files that no longer exist.
 
         This includes files removed while another process was the leader. The record of a file that
         another master may have stays.
         """
         self._recorded |= self._files.keys()
-        self._removed |= set(filter(self._listing.lacks, self._recorded))
+        self._removed |= set(filter(self._listing.is_surely_absent, self._recorded))
         if not self._records_listed:
             self._recorded |= await self._list_records()
-            self._removed |= set(filter(self._listing.lacks, self._recorded))
+            self._removed |= set(filter(self._listing.is_surely_absent, self._recorded))
             self._records_listed = True
-        self._removed = {name for name in self._removed if not self._comparison.elsewhere(name)}
+        self._removed = {
+            name for name in self._removed if not self._comparison.may_exist_on_any_master(name)
+        }
         if self._removed:
-            await self._compare(live=True)
+            await self._compare_with_other_masters(live=True)
         for name in sorted(self._removed):
-            if self._comparison.elsewhere(name):
+            if self._comparison.may_exist_on_any_master(name):
                 self._removed.remove(name)
                 continue
             with contextlib.suppress(NotFoundError):
                 raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
-                if _source(raw) == name:
+                if _record_source_file(raw) == name:
                     uid = _decode(raw).metadata.uid
                     await self._api.delete(CONFIG_MAP, record_name(name), NAMESPACE, uid=uid)
             self._removed.remove(name)
@@ -236,47 +245,47 @@ class Manifests:
         token = ""
         while True:
             page = await self._api.list(CONFIG_MAP, NAMESPACE, limit=_PAGE, continue_token=token)
-            found.update(filter(None, map(_source, page.items)))
+            found.update(filter(None, map(_record_source_file, page.items)))
             if not (token := page.continue_token):
                 return found
 
-    def _is_newly_served(self, file: _File) -> bool:
+    def _has_newly_served_kind(self, file: _FileProgress) -> bool:
         """Tell whether a custom kind that `file` uses, and that was not served, is served now."""
         waiting = {each.kind for each in file.named or () if not each.kind.plural}
         found = ((kind, self._custom(kind.api_version, kind.kind)) for kind in waiting)
         return any(now is not None and now.version == kind.version for kind, now in found)
 
-    async def _deploy(self, name: str, file: _File) -> bool:
+    async def _deploy_file(self, name: str, file: _FileProgress) -> bool:
         """Apply one file; return whether nothing is left to do until the file changes."""
         path = self._directory / name
         try:
-            await self._compare(live=True)
-            record = await self._record(name)
+            await self._compare_with_other_masters(live=True)
+            record = await self._get_or_create_record(name)
             file.record = record.reference
             file.applied, file.named = record.objects | file.applied, None
             try:
                 warn = partial(self._warn, name, "RepeatedKey")
                 data = path.read_bytes()
-                manifests = parse(data, self._custom, warn)
+                manifests = parse_manifests(data, self._custom, warn)
             except (OSError, ManifestError) as error:
                 unreadable = isinstance(error, OSError)
                 reason = "ReadManifestFailed" if unreadable else "ParseManifestFailed"
                 self._warn(name, reason, str(error))
                 return not unreadable
             file.named = frozenset(each.identity for each in manifests)
-            next_step, version = await self._step(name, data, record, file.named)
-            file.held = next_step is Step.HOLD
+            next_step, version = await self._decide_file_action(name, data, record, file.named)
+            file.held = next_step is ManifestAction.HOLD
             if file.held:
                 found = self._comparison
-                why = f"not applied, because it may be older than what is applied: {found.cause}"
+                why = f"not applied, because it may be older than what is applied: {found.describe_differences}"
                 self._warn(name, "ApplyDeferred", f"{why}; {found.remedy}")
             elif (
                 version != record.version
             ):  # first: the next leader must know of a half-applied one
                 await self._write_record(name, file.applied, version)
-            if next_step is not Step.APPLY:
+            if next_step is not ManifestAction.APPLY:
                 return not file.held
-            failures = await self._apply(name, manifests, file)
+            failures = await self._apply_objects(name, manifests, file)
             await self._write_record(
                 name, file.applied, msgspec.structs.replace(version, complete=not failures)
             )
@@ -295,25 +304,29 @@ class Manifests:
         log.info("applied", extra={"manifest": path, "objects": len(manifests)})
         return True
 
-    async def _step(
-        self, name: str, data: bytes, record: _Record, named: frozenset[Identity]
-    ) -> tuple[Step, Version]:
+    async def _decide_file_action(
+        self, name: str, data: bytes, record: _AppliedRecord, named: frozenset[ObjectIdentity]
+    ) -> tuple[ManifestAction, AppliedVersion]:
         """Return whether to apply, keep or hold the file content `data`, and its new version."""
         if self._masters is None:
-            return Step.APPLY, record.version
+            return ManifestAction.APPLY, record.version
         own, found = self._masters.own, self._comparison
         contested = False
         for other in found.files.keys() - {name}:
             with contextlib.suppress(NotFoundError):
-                theirs = self._parse(await self._api.get(CONFIG_MAP, record_name(other), NAMESPACE))
+                theirs = self._parse_record(
+                    await self._api.get(CONFIG_MAP, record_name(other), NAMESPACE)
+                )
                 if own not in theirs.version.masters and named & theirs.objects.keys():
                     contested = True
         digest = self._masters.digest(data)
         applied = record.version if record.objects or record.version.digest else None
-        decided = step(name, digest, own, applied, found, contested=contested)
-        return decided, record.version.followed_by(digest, own)
+        decided = decide_manifest_action(name, digest, own, applied, found, contested=contested)
+        return decided, record.version.next_version(digest, own)
 
-    async def _apply(self, name: str, manifests: Sequence[Manifest], file: _File) -> list[str]:
+    async def _apply_objects(
+        self, name: str, manifests: Sequence[Manifest], file: _FileProgress
+    ) -> list[str]:
         """Apply a file's objects that are not yet accepted; return the API server's errors."""
         failures = []
         for position, each in enumerate(manifests):
@@ -321,7 +334,7 @@ class Manifests:
                 continue
             of, body = each.identity, orjson.dumps(each.body)
             if not of.kind.plural:
-                failures.append(no_matches(each.line, of.kind.api_version, of.kind.kind))
+                failures.append(no_matches_message(each.line, of.kind.api_version, of.kind.kind))
                 continue
             try:
                 with collected() as warnings:
@@ -337,7 +350,7 @@ class Manifests:
                     )
         return failures
 
-    async def _prune(self) -> None:
+    async def _prune_dropped_objects(self) -> None:
         """Delete the objects that a manifest file has dropped, unless another file has them."""
         unknown = [*self._listing.unreadable]
         unknown += (name for name, file in self._files.items() if file.named is None)
@@ -348,28 +361,28 @@ class Manifests:
                 cause = f"{self._directory / min(unknown)} is empty, invalid or unreadable"
                 self._warn(name, "PruneDeferred", f"nothing is deleted while {cause}")
                 continue
-            if not self._comparison.differs:
-                await self._compare(live=True)
-            if (found := self._comparison).differs:
-                why = f"nothing is deleted while {found.cause}; {found.remedy}"
+            if not self._comparison.has_differences:
+                await self._compare_with_other_masters(live=True)
+            if (found := self._comparison).has_differences:
+                why = f"nothing is deleted while {found.describe_differences}; {found.remedy}"
                 self._warn(name, "PruneDeferred", why)
                 continue
-            record = await self._record(name)
+            record = await self._get_or_create_record(name)
             recorded = record.objects
-            named = {each: self._named_now(each) for each in self._files}
+            named = {each: self._objects_in_file(each) for each in self._files}
             if list_files(self._directory) != self._listing:
                 return
-            for of in recorded.keys() - frozenset[Identity]().union(*named.values()):
-                await self._delete(name, of, recorded[of])
+            for of in recorded.keys() - frozenset[ObjectIdentity]().union(*named.values()):
+                await self._delete_object(name, of, recorded[of])
             left = {of: uid for of, uid in recorded.items() if of in named[name]}
             await self._write_record(name, left, record.version)
             file.applied = left
 
-    def _named_now(self, name: str) -> set[Identity]:
+    def _objects_in_file(self, name: str) -> set[ObjectIdentity]:
         data = (self._directory / name).read_bytes()
-        return {each.identity for each in parse(data, self._custom)}
+        return {each.identity for each in parse_manifests(data, self._custom)}
 
-    async def _delete(self, name: str, of: Identity, uid: str) -> None:
+    async def _delete_object(self, name: str, of: ObjectIdentity, uid: str) -> None:
         kind = of.kind if of.kind in BUILT_IN else self._custom(of.kind.api_version, of.kind.kind)
         if kind is None:
             return  # its definition is gone, and has taken it along
@@ -386,31 +399,31 @@ class Manifests:
             await self._api.delete(kind, of.name, of.namespace, uid=uid, propagation="Background")
             log.info("pruned", extra={"manifest": self._directory / name, "object": str(of)})
 
-    async def _record(self, name: str) -> _Record:
+    async def _get_or_create_record(self, name: str) -> _AppliedRecord:
         """Return the record ConfigMap of the manifest file `name`, creating it if needed."""
         try:
             raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
         except NotFoundError:
-            raw = await self._write_record(name, {}, Version())
-        return self._parse(raw)
+            raw = await self._write_record(name, {}, AppliedVersion())
+        return self._parse_record(raw)
 
-    def _parse(self, raw: bytes) -> _Record:
+    def _parse_record(self, raw: bytes) -> _AppliedRecord:
         found = orjson.loads(raw)
-        return _Record(
-            from_text((found.get("data") or {}).get("objects", ""), self._custom),
+        return _AppliedRecord(
+            parse_applied_objects((found.get("data") or {}).get("objects", ""), self._custom),
             parse_version((found["metadata"].get("annotations") or {}).get(ANNOTATION, "")),
             reference(CONFIG_MAP, _decode(raw).metadata),
         )
 
     async def _write_record(
-        self, name: str, applied: Mapping[Identity, str], version: Version
+        self, name: str, applied: Mapping[ObjectIdentity, str], version: AppliedVersion
     ) -> bytes:
         noted = {"annotations": {ANNOTATION: format_version(version)}} if version.digest else {}
         record = {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {"name": record_name(name), **noted},
-            "data": {"source": name, "objects": to_text(applied)},
+            "data": {"source": name, "objects": format_applied_objects(applied)},
         }
         body = orjson.dumps(record)
         return await self._api.apply(CONFIG_MAP, record_name(name), body, NAMESPACE, manager=NAME)
@@ -437,7 +450,7 @@ def record_name(name: str) -> str:
     return f"manifest-{safe}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
 
 
-def _source(raw: bytes) -> str:
+def _record_source_file(raw: bytes) -> str:
     """Return the manifest file that the ConfigMap `raw` is the record of; "" if it is none."""
     data = orjson.loads(raw).get("data") or {}
     name: str = data.get("source", "")

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from wherry.api.kinds import Kind
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.process.config_file import Warn, documents
+from wherry.process.config_file import Warn, parse_documents
 from wherry.system.manifest import parse_manifest
 from wherry.system.text import decode
 
@@ -39,7 +39,7 @@ class ManifestError(ValueError):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Identity:
+class ObjectIdentity:
     """A manifest object's kind, namespace and name; equality ignores the API version.
 
     A custom kind that is not served yet has the plural "".
@@ -59,7 +59,7 @@ class Identity:
         return (self.kind.group, self.kind.kind) in _HOLD_DATA
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Identity) and self._key == other._key
+        return isinstance(other, ObjectIdentity) and self._key == other._key
 
     def __hash__(self) -> int:
         return hash(self._key)
@@ -74,12 +74,12 @@ class Identity:
 class Manifest:
     """One object from a manifest file, with the line on which its document begins."""
 
-    identity: Identity
+    identity: ObjectIdentity
     body: dict[str, Any]
     line: int
 
 
-def parse(
+def parse_manifests(
     data: bytes, custom: CustomKinds = no_custom_kinds, warn: Warn = lambda _: None
 ) -> list[Manifest]:
     """Return the objects of a YAML or JSON file, Namespaces first.
@@ -95,15 +95,15 @@ def parse(
         items = parse_manifest(text, warn)
     except ValueError as error:
         raise ManifestError(str(error)) from error
-    if not items and not documents(text):  # an empty List is a document
+    if not items and not parse_documents(text):  # an empty List is a document
         raise ManifestError(
             f"the file is empty; remove it to keep its objects, or write {NO_OBJECTS} to delete them"
         )
-    found = [_manifest(item.value, item.line, custom) for item in items]
+    found = [_build_manifest(item.value, item.line, custom) for item in items]
     return sorted(found, key=lambda each: each.identity.kind.kind != "Namespace")
 
 
-def _kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:
+def _lookup_kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:
     """Look up the kind `name` in `api_version`; return None if no CRD could ever define it.
 
     A custom kind that is not served yet is returned with the plural "".
@@ -115,20 +115,20 @@ def _kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:
     return Kind(group, version, name, "") if "." in group and group not in _GROUPS else None
 
 
-def no_matches(line: int, api_version: str, kind: str) -> str:
+def no_matches_message(line: int, api_version: str, kind: str) -> str:
     """Return kubectl's "no matches for kind" message, prefixed with the line number."""
     return f'line {line}: no matches for kind "{kind}" in version "{api_version}"'
 
 
-def _manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
+def _build_manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
     if not isinstance(obj, dict):
         raise ManifestError(f"line {line}: expected an object with apiVersion, kind and metadata")
     version, kind_name = obj.get("apiVersion"), obj.get("kind")
     if not (isinstance(version, str) and isinstance(kind_name, str)):
         raise ManifestError(f"line {line}: apiVersion and kind are required")
-    kind = _kind(version, kind_name, custom)
+    kind = _lookup_kind(version, kind_name, custom)
     if kind is None:
-        raise ManifestError(no_matches(line, version, kind_name))
+        raise ManifestError(no_matches_message(line, version, kind_name))
     meta = obj.get("metadata")
     name, namespace = (
         (meta.get("name"), meta.get("namespace") or "default")
@@ -142,22 +142,22 @@ def _manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
             f"line {line}: {kind_name}: metadata.name and metadata.namespace must be strings: "
             "put them in quotes"
         )
-    return Manifest(Identity(kind, namespace if kind.namespaced else "", name), obj, line)
+    return Manifest(ObjectIdentity(kind, namespace if kind.namespaced else "", name), obj, line)
 
 
-def to_text(applied: Mapping[Identity, str]) -> str:
+def format_applied_objects(applied: Mapping[ObjectIdentity, str]) -> str:
     """Format applied objects for a manifest's record ConfigMap: one line each, with the uid."""
     return "\n".join(f"{identity} {uid}" for identity, uid in applied.items())
 
 
-def from_text(text: str, custom: CustomKinds) -> dict[Identity, str]:
+def parse_applied_objects(text: str, custom: CustomKinds) -> dict[ObjectIdentity, str]:
     """Parse the object lines of a record ConfigMap into uids by object, skipping bad lines."""
     found = {}
     for line in text.splitlines():
         version, kind_name, rest = [*line.split(" ", 2), "", ""][:3]
         path, _, uid = rest.rpartition(" ")  # the name of a role may have spaces
-        kind = _kind(version, kind_name, custom) if path and uid else None
+        kind = _lookup_kind(version, kind_name, custom) if path and uid else None
         if kind is not None:
             namespace, _, name = path.rpartition("/")
-            found[Identity(kind, namespace, name)] = uid
+            found[ObjectIdentity(kind, namespace, name)] = uid
     return found

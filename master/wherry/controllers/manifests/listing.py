@@ -12,25 +12,25 @@ Stamp = tuple[int, int]
 
 
 @dataclass(slots=True)
-class Listing:
+class DirectoryListing:
     """A scan of the manifests directory: its files, those with a `.skip`, and unreadable paths."""
 
     files: dict[str, Stamp] = field(default_factory=dict)
     skipped: set[str] = field(default_factory=set)
     unreadable: dict[str, str] = field(default_factory=dict)
 
-    def lacks(self, name: str) -> bool:
+    def is_surely_absent(self, name: str) -> bool:
         """Tell whether the file `name` is surely absent: not listed, skipped or unreadable."""
         hidden = any(Path(name).is_relative_to(path) for path in self.unreadable)
         return not (hidden or name in self.files or name in self.skipped)
 
 
-def list_files(directory: Path) -> Listing:
+def list_files(directory: Path) -> DirectoryListing:
     """List the YAML and JSON files below `directory`, except hidden files.
 
     Symbolic links to directories are followed only at the top level.
     """
-    listing = Listing()
+    listing = DirectoryListing()
     folders = [Path()] if os.path.lexists(directory) else []
     for folder in folders:
         try:

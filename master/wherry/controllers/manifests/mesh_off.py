@@ -38,7 +38,7 @@ _IDLE_LOOK_S: Final = 60.0
 _RETRY_S: Final = 2.0
 
 
-class MeshOff:
+class MeshLeftoverReporter:
     """Reports sidecars and policies that remain while the mesh add-on is off.
 
     `manifests` is the master's directory, which has the add-ons' manifests.
@@ -48,7 +48,7 @@ class MeshOff:
         self._manifest, self._api, self._clock = manifests / "wherry-mesh.yaml", api, clock
         self._problem: str | None = None
 
-    def problem(self) -> str | None:
+    def leftovers_message(self) -> str | None:
         """Return a message about leftover sidecars and policies, with the remedy; None if none."""
         return self._problem
 
@@ -59,7 +59,7 @@ class MeshOff:
                 return
         while True:
             try:
-                if not await self._look():
+                if not await self._check_leftovers():
                     return
                 pause_s = _LOOK_S if self._problem else _IDLE_LOOK_S
             except (StatusError, UnavailableError) as error:
@@ -70,7 +70,7 @@ class MeshOff:
                 pause_s = _IDLE_LOOK_S
             await asyncio.sleep(pause_s)
 
-    async def _look(self) -> bool:
+    async def _check_leftovers(self) -> bool:
         """Check once for leftovers of the mesh, and mark its objects as not Accepted.
 
         Return whether the cluster still has sidecars or the add-on's CustomResourceDefinitions.
@@ -79,11 +79,13 @@ class MeshOff:
         defined = definition is not None and mesh.is_own_definition(definition.metadata)
         found = {kind: await self._list(kind) for kind in (*_POLICIES, *_ROUTES) if defined}
         pods = await self._list(kinds.POD, **_RUNNING_SIDECARS)
-        self._problem = _problem(pods, [e for kind in _POLICIES for e in found.get(kind, ())])
+        self._problem = _format_leftovers(
+            pods, [e for kind in _POLICIES for e in found.get(kind, ())]
+        )
         if defined and await self._get(kinds.CLUSTER_ROLE_BINDING, mesh.BINDING) is None:
             for kind, objects in found.items():
                 for each in objects:
-                    await self._mark(kind, each)
+                    await self._mark_not_accepted(kind, each)
         return defined or bool(pods)
 
     async def _get(self, kind: Kind, name: str) -> Meta | None:
@@ -99,9 +101,9 @@ class MeshOff:
             return []
         return [msgspec.json.decode(each, type=Object) for each in page.items]
 
-    async def _mark(self, kind: Kind, obj: Object) -> None:
+    async def _mark_not_accepted(self, kind: Kind, obj: Object) -> None:
         meta = obj.metadata
-        if (status := _status(kind, obj, self._clock.now())) != obj.status:
+        if (status := _not_accepted_status(kind, obj, self._clock.now())) != obj.status:
             body = {"metadata": {"resourceVersion": meta.resource_version}, "status": status}
             with suppress(ConflictError, NotFoundError):
                 await self._api.patch(
@@ -109,13 +111,13 @@ class MeshOff:
                 )
 
 
-def _status(kind: Kind, obj: Object, now: float) -> dict[str, Any]:
+def _not_accepted_status(kind: Kind, obj: Object, now: float) -> dict[str, Any]:
     """Return a mesh object's status with Accepted=False, because the add-on is off.
 
     In an HTTPRoute, only the `parents` entries of the mesh's controller change.
     """
 
-    def marked(part: dict[str, Any]) -> dict[str, Any]:
+    def with_not_accepted(part: dict[str, Any]) -> dict[str, Any]:
         before = next((c for c in part.get("conditions", ()) if c.get("type") == "Accepted"), None)
         condition = {
             "type": "Accepted",
@@ -128,13 +130,13 @@ def _status(kind: Kind, obj: Object, now: float) -> dict[str, Any]:
         return part | {"conditions": [condition]}
 
     if kind != HTTP_ROUTE:
-        return marked(obj.status)
+        return with_not_accepted(obj.status)
     given = obj.status.get("parents", ())
-    parents = [marked(e) if e["controllerName"] == mesh.CONTROLLER else e for e in given]
+    parents = [with_not_accepted(e) if e["controllerName"] == mesh.CONTROLLER else e for e in given]
     return obj.status | {"parents": parents} if parents else obj.status
 
 
-def _problem(pods: Sequence[Object], policies: Sequence[Object]) -> str | None:
+def _format_leftovers(pods: Sequence[Object], policies: Sequence[Object]) -> str | None:
     said = [
         f"{what} ({len(found)}, such as {min(each.metadata.key for each in found)}) {effect}"
         for found, what, effect in (

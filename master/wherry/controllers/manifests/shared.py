@@ -19,7 +19,7 @@ _LONGEST_NAME: Final = 240  # a key has at most 253 characters
 _DIGITS: Final = 16
 
 
-def key_of(master: str, part: str) -> str:
+def master_entry_key(master: str, part: str) -> str:
     """Return the key `MASTER.settings` or `MASTER.manifests` of the ConfigMap `wherry-masters`."""
     return f"{master[:_LONGEST_NAME]}.{part}"
 

@@ -35,29 +35,29 @@ class PodRange:
     cidr: IpNetwork
     mask_size: int
 
-    def free(self, taken: Iterable[IpNetwork]) -> Iterator[IpNetwork]:
+    def free_subnets(self, taken: Iterable[IpNetwork]) -> Iterator[IpNetwork]:
         """Yield the subnets that overlap none of `taken`, from the lowest."""
         size = 1 << (self.cidr.max_prefixlen - self.mask_size)
-        start, end = _span(self.cidr)
-        spans = sorted(_span(each) for each in taken if each.version == self.cidr.version)
+        start, end = _address_range(self.cidr)
+        spans = sorted(_address_range(each) for each in taken if each.version == self.cidr.version)
         for first, after in (*spans, (end, end)):
             for address in range(start, min(first, end) - size + 1, size):
                 yield type(self.cidr)((address, self.mask_size))
             start = max(start, -(-after // size) * size)
 
 
-def _span(network: IpNetwork) -> tuple[int, int]:
+def _address_range(network: IpNetwork) -> tuple[int, int]:
     return int(network.network_address), int(network.broadcast_address) + 1
 
 
-def allocate(ranges: Sequence[PodRange], nodes: Sequence[Json]) -> Result:
+def allocate_pod_cidrs(ranges: Sequence[PodRange], nodes: Sequence[Json]) -> Result:
     """Return patches that give each Node without a podCIDR the lowest free subnet per family.
 
     The oldest Node goes first; a Node for which nothing is free gets a Warning Event.
     """
-    taken = [ip_network(cidr, strict=False) for node in nodes for cidr in _cidrs(node)]
-    free = zip(*(each.free(taken) for each in ranges), strict=False)
-    waiting = [node["metadata"] for node in nodes if not _cidrs(node)]
+    taken = [ip_network(cidr, strict=False) for node in nodes for cidr in _pod_cidrs(node)]
+    free = zip(*(each.free_subnets(taken) for each in ranges), strict=False)
+    waiting = [node["metadata"] for node in nodes if not _pod_cidrs(node)]
     actions: list[Action] = []
     for meta in sorted(waiting, key=lambda meta: (meta["creationTimestamp"], meta["name"])):
         if cidrs := [str(subnet) for subnet in next(free, ())]:
@@ -71,11 +71,11 @@ def allocate(ranges: Sequence[PodRange], nodes: Sequence[Json]) -> Result:
     return Result(actions)
 
 
-def _cidrs(node: Json) -> Sequence[str]:
+def _pod_cidrs(node: Json) -> Sequence[str]:
     return node.get("spec", {}).get("podCIDRs") or ()
 
 
-def _came_or_went(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _keys_on_add_or_delete(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     same = old is not None and new is not None and old.metadata.uid == new.metadata.uid
     return () if same else (_KEY,)
 
@@ -84,7 +84,7 @@ class NodeIpamController:
     """Assigns a podCIDR to each Node that has none."""
 
     name = "node-ipam-controller"
-    sources = (Source(NODE, _came_or_went, delay_s=0.1),)
+    sources = (Source(NODE, _keys_on_add_or_delete, delay_s=0.1),)
     indices = ()
 
     def __init__(self, ranges: Sequence[PodRange]) -> None:
@@ -95,4 +95,4 @@ class NodeIpamController:
         if all(node.spec.pod_cidr for node in env.caches[NODE].values()):
             return NOTHING
         nodes = await env.fetch_objects(NODE, "")
-        return allocate(self._ranges, nodes).paced(len(nodes))
+        return allocate_pod_cidrs(self._ranges, nodes).paced(len(nodes))

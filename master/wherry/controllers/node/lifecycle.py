@@ -47,9 +47,16 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.node.zones import EvictionRates, Zone, rate_of, survey, wait_s, zone_of
+from wherry.controllers.node.zones import (
+    EvictionRates,
+    ZoneNodeCounts,
+    count_nodes_by_zone,
+    eviction_rate,
+    next_taint_delay_s,
+    zone_of,
+)
 from wherry.controllers.views import to_dict
-from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
+from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
 
 LEASE_NAMESPACE: Final = "kube-node-lease"
 GRACE_S: Final = 50.0
@@ -91,27 +98,29 @@ _HEARTBEAT_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDP
 
 
 @dataclass(frozen=True, slots=True)
-class Heartbeat:
+class NodeHeartbeat:
     """A node's last heartbeat (Lease and status times), and when this process first saw it."""
 
     sign: tuple[str, str]
     seen_s: float
 
 
-def observe(last: Heartbeat | None, node: Node, lease: Lease | None, now: float) -> Heartbeat:
+def observe_heartbeat(
+    last: NodeHeartbeat | None, node: Node, lease: Lease | None, now: float
+) -> NodeHeartbeat:
     """Return `last` if the node's Lease and status show no new heartbeat, else one seen `now`."""
     ready = find(node.status.conditions, "Ready")
     renewed = lease.spec.renew_time if lease is not None else None
     # Our own marking changes the conditions too, but never their heartbeat date.
     posted = ready.last_heartbeat_time if ready is not None else None
     sign = (renewed or "", posted or "")
-    return last if last is not None and last.sign == sign else Heartbeat(sign, now)
+    return last if last is not None and last.sign == sign else NodeHeartbeat(sign, now)
 
 
 def reconcile(
     node: Node,
     pods: Iterable[Pod],
-    heartbeat: Heartbeat,
+    heartbeat: NodeHeartbeat,
     *,
     now: float,
     grace_s: float = GRACE_S,
@@ -136,16 +145,16 @@ def reconcile(
     actions: list[Action] = []
     left_s = heartbeat.seen_s + grace_s - now
     if left_s <= 0:
-        conditions = _unknown(node, now)
+        conditions = _unknown_conditions(node, now)
         if conditions != node.status.conditions:
-            actions += _mark(node, conditions)
+            actions += _node_condition_actions(node, conditions)
             node = replace(node, status=replace(node.status, conditions=conditions))
     body: Json = {}
-    evicts = not cut_off and (may_evict or _evicting(node))
-    taints = _taints(node, now, evicts=evicts)
+    evicts = not cut_off and (may_evict or _has_eviction_taint(node))
+    taints = _desired_taints(node, now, evicts=evicts)
     if taints != node.spec.taints:
         body["spec"] = {"taints": [_taint_to_json(t) for t in taints] or None}
-    labels = _missing_labels(node.metadata.labels)
+    labels = _missing_beta_labels(node.metadata.labels)
     if labels:
         body["metadata"] = {"labels": labels}
     if body:
@@ -155,11 +164,13 @@ def reconcile(
         actions.append(Patch(NODE, "", meta.name, body, uid=meta.uid, revision=revision))
     ready = find(node.status.conditions, "Ready")
     if ready is not None and ready.status == "Unknown" and not cut_off:
-        actions += [_unready(pod, now) for pod in pods if pod.ready and not pod.finished]
+        actions += [
+            _pod_not_ready_patch(pod, now) for pod in pods if pod.ready and not pod.finished
+        ]
     return Result(actions, left_s if left_s > 0 else None)
 
 
-def _unknown(node: Node, now: float) -> list[Condition]:
+def _unknown_conditions(node: Node, now: float) -> list[Condition]:
     """Return the node's conditions with Ready and the pressure conditions set to Unknown."""
     date = format_time(now)
     conditions = list(node.status.conditions)
@@ -187,7 +198,7 @@ def _unknown(node: Node, now: float) -> list[Condition]:
     return conditions
 
 
-def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
+def _node_condition_actions(node: Node, conditions: list[Condition]) -> list[Action]:
     """Return the patch of the node's conditions, and a NodeNotReady Event if it was ready.
 
     The patch carries the resourceVersion, so it fails if the agent has posted a status meanwhile.
@@ -210,19 +221,19 @@ def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
     return [patch, Emit(node_reference(node), "Normal", "NodeNotReady", message)]
 
 
-def _evicting(node: Node) -> bool:
+def _has_eviction_taint(node: Node) -> bool:
     """Tell whether the node has the NoExecute taint `not-ready` or `unreachable`."""
     return any(t.effect == "NoExecute" and t.key in _EVICTING for t in node.spec.taints)
 
 
-def awaits_eviction(node: Node, *, silent: bool) -> bool:
+def needs_no_execute_taint(node: Node, *, silent: bool) -> bool:
     """Tell whether a node should get a NoExecute taint, which its zone's rate limit may delay."""
     ready = find(node.status.conditions, "Ready")
     lost = silent or (ready is not None and ready.status != "True")
-    return lost and not _evicting(node)
+    return lost and not _has_eviction_taint(node)
 
 
-def _taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:
+def _desired_taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:
     """Return the taints that the node's conditions call for, plus all that others have set."""
     keys = [
         key
@@ -236,7 +247,9 @@ def _taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:
         keys.append(UNSCHEDULABLE)
     wanted = [(key, "NoSchedule") for key in keys] + [(key, "NoExecute") for key in evicting]
     have = {(t.key, t.effect) for t in node.spec.taints}
-    kept = [t for t in node.spec.taints if (t.key, t.effect) in wanted or not _is_ours(t)]
+    kept = [
+        t for t in node.spec.taints if (t.key, t.effect) in wanted or not _is_condition_taint(t)
+    ]
     date = format_time(now)
     new = [
         Taint(key=key, effect=effect, time_added=date)
@@ -246,13 +259,13 @@ def _taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:
     return [*kept, *new]
 
 
-def _is_ours(taint: Taint) -> bool:
+def _is_condition_taint(taint: Taint) -> bool:
     if taint.effect == "NoExecute":
         return taint.key in _EVICTING
     return taint.effect == "NoSchedule" and taint.key in _MANAGED
 
 
-def _missing_labels(labels: Mapping[str, str]) -> dict[str, str]:
+def _missing_beta_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the deprecated beta labels to set on a node, copied from its stable labels."""
     return {
         old: labels[new]
@@ -265,7 +278,7 @@ def _taint_to_json(taint: Taint) -> Json:
     return {key: value for key, value in to_dict(taint).items() if value}
 
 
-def _unready(pod: Pod, now: float) -> Patch:
+def _pod_not_ready_patch(pod: Pod, now: float) -> Patch:
     conditions = [
         replace(c, status="False", last_transition_time=format_time(now))
         if c.type == "Ready"
@@ -294,8 +307,8 @@ def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[s
 
     Return all Nodes' names when the first Node becomes ready, or the last ready one stops being so.
     """
-    was, is_ = old is not None and node_ready(old), new is not None and node_ready(new)
-    if was != is_ and sum(map(node_ready, caches[NODE].values())) <= 1:
+    was, is_ = old is not None and is_node_ready(old), new is not None and is_node_ready(new)
+    if was != is_ and sum(map(is_node_ready, caches[NODE].values())) <= 1:
         return [n.metadata.name for n in caches[NODE].values()]
     return list(own_key(caches, old, new))
 
@@ -323,36 +336,36 @@ class NodeLifecycleController:
         self._grace_s = grace_s
         self._startup_grace_s = startup_grace_s
         self._rates = rates or EvictionRates()
-        self._zones: Mapping[tuple[str, str], Zone] = {}
+        self._zones: Mapping[tuple[str, str], ZoneNodeCounts] = {}
         self._surveyed_s = -SURVEY_S
         self._turns: dict[tuple[str, str], tuple[str, float]] = {}
         self._monotonic = monotonic
-        self._heartbeats: dict[str, Heartbeat] = {}
+        self._heartbeats: dict[str, NodeHeartbeat] = {}
         self._contact_s = monotonic()
         self.sources = (Source(NODE, _node_keys), Source(LEASE, self._lease_keys))
         self.indices = (Index(POD, NODE_INDEX, node_name_index),)
 
     def _lease_keys(self, _caches: Caches, old: Lease | None, new: Lease | None) -> Sequence[str]:
         """Return the name of a changed Lease's node; any Lease event proves API server contact."""
-        self._contacted()
+        self._record_api_contact()
         lease = new if new is not None else old
         if lease is None or lease.metadata.namespace != LEASE_NAMESPACE:
             return ()
         return (lease.metadata.name,)
 
-    def _contacted(self) -> None:
+    def _record_api_contact(self) -> None:
         """Record contact with the API server; after an outage, restart all grace periods."""
         now_s = self._monotonic()
         if now_s - self._contact_s > BLIND_S:
             self._heartbeats = {
-                name: Heartbeat(h.sign, now_s) for name, h in self._heartbeats.items()
+                name: NodeHeartbeat(h.sign, now_s) for name, h in self._heartbeats.items()
             }
         self._contact_s = now_s
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         if self._monotonic() - self._contact_s > PROBE_S:
             await env.fetch(NODE, key)
-            self._contacted()
+            self._record_api_contact()
         node: Node | None = env.caches[NODE].get(key)
         if node is None:
             self._heartbeats.pop(key, None)
@@ -360,53 +373,55 @@ class NodeLifecycleController:
         lease: Lease | None = env.caches[LEASE].get(f"{LEASE_NAMESPACE}/{key}")
         known = find(node.status.conditions, "Ready") is not None
         grace_s = self._grace_s if known else self._startup_grace_s
-        heartbeat = await self._heartbeat(node, lease, env, grace_s)
+        heartbeat = await self._last_heartbeat(node, lease, env, grace_s)
         if not env.current:
             return Result()
         shift_s = env.now - self._monotonic()  # decisions are made in dates
-        turn_s = self._turn_s(node, env, silent=heartbeat.seen_s + grace_s <= self._monotonic())
+        turn_s = self._rate_limit_delay_s(
+            node, env, silent=heartbeat.seen_s + grace_s <= self._monotonic()
+        )
         result = reconcile(
             node,
             env.caches[POD].by_index(NODE_INDEX, key),
-            Heartbeat(heartbeat.sign, heartbeat.seen_s + shift_s),
+            NodeHeartbeat(heartbeat.sign, heartbeat.seen_s + shift_s),
             now=env.now,
             grace_s=grace_s,
-            cut_off=not any(map(node_ready, env.caches[NODE].values())),
+            cut_off=not any(map(is_node_ready, env.caches[NODE].values())),
             may_evict=not turn_s,
         )
         again_s = min(turn_s or math.inf, math.inf if result.again_s is None else result.again_s)
         return Result(result.actions, None if again_s == math.inf else min(again_s, PROBE_S))
 
-    def _turn_s(self, node: Node, env: Environment, *, silent: bool) -> float:
+    def _rate_limit_delay_s(self, node: Node, env: Environment, *, silent: bool) -> float:
         """Return the seconds that the zone's rate limit delays the node's NoExecute taint.
 
         Return 0 if the node may have the taint now, or needs none.
         """
-        if not awaits_eviction(node, silent=silent):
+        if not needs_no_execute_taint(node, silent=silent):
             return 0.0
         now_s, name = self._monotonic(), zone_of(node)
         if now_s - self._surveyed_s >= SURVEY_S:
-            self._zones, self._surveyed_s = survey(env.caches[NODE].values()), now_s
+            self._zones, self._surveyed_s = count_nodes_by_zone(env.caches[NODE].values()), now_s
         last_node, last_s = self._turns.get(name, ("", None))
         if last_node == node.metadata.name:  # its taint was not written
             return 0.0
-        left_s = wait_s(last_s, rate_of(name, self._zones, self._rates), now_s)
+        left_s = next_taint_delay_s(last_s, eviction_rate(name, self._zones, self._rates), now_s)
         if not left_s:
             self._turns[name] = (node.metadata.name, now_s)
         return min(left_s, PROBE_S)  # the zone's state may change
 
-    async def _heartbeat(
+    async def _last_heartbeat(
         self, node: Node, lease: Lease | None, env: Environment, grace_s: float
-    ) -> Heartbeat:
+    ) -> NodeHeartbeat:
         """Return a node's last heartbeat; one that seems too old is checked with the API server."""
         name, now_s = node.metadata.name, self._monotonic()
-        heartbeat = observe(self._heartbeats.get(name), node, lease, now_s)
+        heartbeat = observe_heartbeat(self._heartbeats.get(name), node, lease, now_s)
         if lease is not None and now_s - heartbeat.seen_s >= grace_s:
             live = await env.fetch(LEASE, name, LEASE_NAMESPACE)
             if (
                 live is not None
                 and live.metadata.resource_version != lease.metadata.resource_version
             ):
-                heartbeat = Heartbeat(heartbeat.sign, now_s)
+                heartbeat = NodeHeartbeat(heartbeat.sign, now_s)
         self._heartbeats[name] = heartbeat
         return heartbeat

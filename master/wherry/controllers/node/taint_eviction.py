@@ -25,7 +25,7 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.live import BEHIND, deletes, live_node
+from wherry.controllers.live import BEHIND, fetch_live_node, has_delete_action
 from wherry.controllers.workload.nodes import (
     NO_EXECUTE,
     NODE_INDEX,
@@ -34,12 +34,12 @@ from wherry.controllers.workload.nodes import (
     taint_id,
     tolerated_until,
 )
-from wherry.controllers.workload.pod_disruption import mark
+from wherry.controllers.workload.pod_disruption import disruption_target_patch
 
 _WHY: Final = "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint"
 
 
-def evict_at(
+def eviction_time(
     pod: Pod, taints: Sequence[Taint], first_seen: Mapping[TaintId, float]
 ) -> float | None:
     """Return the epoch time at which `taints` evict the pod; None if they never do.
@@ -54,11 +54,13 @@ def evict_at(
     dates = []
     for taint in taints:
         matching = [t for t in pod.spec.tolerations if t.tolerates(taint)]
-        dates.append(tolerated_until(matching[:1], [taint], first_seen, since=_bound_at(pod)))
+        dates.append(
+            tolerated_until(matching[:1], [taint], first_seen, since=_pod_scheduled_time(pod))
+        )
     return min((date for date in dates if date is not None), default=None)
 
 
-def _bound_at(pod: Pod) -> float:
+def _pod_scheduled_time(pod: Pod) -> float:
     scheduled = find(pod.status.conditions, "PodScheduled")
     date = scheduled.last_transition_time if scheduled is not None else None
     date = date or pod.metadata.creation_timestamp
@@ -81,17 +83,20 @@ def reconcile(
     for pod in pods:
         if pod.metadata.deleting or pod.finished:
             continue
-        date = evict_at(pod, taints, first_seen)
+        date = eviction_time(pod, taints, first_seen)
         if date is None:
             continue
         if date <= now:
             doomed.append(pod)
         elif next_s is None or date - now < next_s:
             next_s = date - now
-    return Result([*(mark(pod, _WHY, now) for pod in doomed), *_evict(doomed)], next_s)
+    return Result(
+        [*(disruption_target_patch(pod, _WHY, now) for pod in doomed), *_eviction_actions(doomed)],
+        next_s,
+    )
 
 
-def _evict(pods: Iterable[Pod]) -> list[Action]:
+def _eviction_actions(pods: Iterable[Pod]) -> list[Action]:
     metas = [pod.metadata for pod in pods]
     told = [
         Emit(
@@ -105,13 +110,13 @@ def _evict(pods: Iterable[Pod]) -> list[Action]:
     return [*told, *(Delete(POD, meta.namespace, meta.name, meta.uid) for meta in metas)]
 
 
-def _no_execute(node: Node) -> list[Taint]:
+def _no_execute_taints(node: Node) -> list[Taint]:
     return [t for t in node.spec.taints if t.effect == NO_EXECUTE]
 
 
 def _node_keys(_caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:
-    before = _no_execute(old) if old is not None else []
-    after = _no_execute(new) if new is not None else []
+    before = _no_execute_taints(old) if old is not None else []
+    after = _no_execute_taints(new) if new is not None else []
     node = new if new is not None else old
     return (node.metadata.name,) if node is not None and before != after else ()
 
@@ -126,7 +131,7 @@ def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Sequence[str]
     ):
         return ()
     node = caches[NODE].get(new.spec.node_name)
-    return (new.spec.node_name,) if node is not None and _no_execute(node) else ()
+    return (new.spec.node_name,) if node is not None and _no_execute_taints(node) else ()
 
 
 class TaintEvictionController:
@@ -141,7 +146,7 @@ class TaintEvictionController:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         node: Node | None = env.caches[NODE].get(key)
-        taints = _no_execute(node) if node is not None else []
+        taints = _no_execute_taints(node) if node is not None else []
         if not taints:
             self._first_seen.pop(key, None)
             return Result()
@@ -149,8 +154,8 @@ class TaintEvictionController:
         seen = {taint_id(t): before.get(taint_id(t), env.now) for t in taints}
         self._first_seen[key] = seen
         result = reconcile(env.caches[POD].by_index(NODE_INDEX, key), taints, seen, now=env.now)
-        if deletes(result):
-            live = await live_node(env, key)
-            if live is None or _no_execute(live) != taints:
+        if has_delete_action(result):
+            live = await fetch_live_node(env, key)
+            if live is None or _no_execute_taints(live) != taints:
                 return BEHIND
         return result

@@ -25,7 +25,7 @@ from enum import Enum
 from typing import Final
 
 from wherry.api.objects import Node
-from wherry.controllers.workload.nodes import node_ready
+from wherry.controllers.workload.nodes import is_node_ready
 
 _ZONE: Final = ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone")
 _REGION: Final = ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region")
@@ -59,7 +59,7 @@ class ZoneState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Zone:
+class ZoneNodeCounts:
     """How many nodes a zone has, and how many of them are ready."""
 
     nodes: int = 0
@@ -75,16 +75,16 @@ def zone_of(node: Node) -> tuple[str, str]:
     return region, zone
 
 
-def survey(nodes: Iterable[Node]) -> dict[tuple[str, str], Zone]:
+def count_nodes_by_zone(nodes: Iterable[Node]) -> dict[tuple[str, str], ZoneNodeCounts]:
     """Count all and ready nodes by (region, zone), except those labelled `exclude-disruption`."""
     ready: dict[tuple[str, str], list[bool]] = defaultdict(list)
     for node in nodes:
         if _EXCLUDED not in node.metadata.labels:
-            ready[zone_of(node)].append(node_ready(node))
-    return {name: Zone(len(each), sum(each)) for name, each in ready.items()}
+            ready[zone_of(node)].append(is_node_ready(node))
+    return {name: ZoneNodeCounts(len(each), sum(each)) for name, each in ready.items()}
 
 
-def state_of(zone: Zone, unhealthy_share: float) -> ZoneState:
+def classify_zone(zone: ZoneNodeCounts, unhealthy_share: float) -> ZoneState:
     """Classify a zone by how many of its nodes are not ready."""
     lost = zone.nodes - zone.ready
     if lost and not zone.ready:
@@ -94,19 +94,19 @@ def state_of(zone: Zone, unhealthy_share: float) -> ZoneState:
     return ZoneState.NORMAL
 
 
-def rate_of(
-    name: tuple[str, str], zones: Mapping[tuple[str, str], Zone], rates: EvictionRates
+def eviction_rate(
+    name: tuple[str, str], zones: Mapping[tuple[str, str], ZoneNodeCounts], rates: EvictionRates
 ) -> float:
     """Return how many nodes per second may get a NoExecute taint in the zone `name`."""
     if zones and not any(zone.ready for zone in zones.values()):
         return 0.0
-    zone = zones.get(name, Zone())
-    if state_of(zone, rates.unhealthy_share) is not ZoneState.PARTIAL_DISRUPTION:
+    zone = zones.get(name, ZoneNodeCounts())
+    if classify_zone(zone, rates.unhealthy_share) is not ZoneState.PARTIAL_DISRUPTION:
         return rates.normal
     return rates.secondary if zone.nodes > rates.large_zone else 0.0
 
 
-def wait_s(last_s: float | None, rate: float, now_s: float) -> float:
+def next_taint_delay_s(last_s: float | None, rate: float, now_s: float) -> float:
     """Return the seconds until a zone's next node may be tainted, at `rate` nodes per second.
 
     `last_s` is when the previous node was tainted, or None. A rate of 0 gives infinity.

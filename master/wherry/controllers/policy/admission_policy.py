@@ -14,7 +14,7 @@ from wherry.control.framework import NOTHING, Environment, Index, Patch, Result,
 from wherry.kinds.catalogue import BUILT_IN, get_schema
 from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.errors import CompileError
-from wherry.kinds.cel.types import DYN, Type, type_of
+from wherry.kinds.cel.types import DYN, CelType, type_of
 from wherry.kinds.schema import GVK, gvk_of
 from wherry.kinds.schema.definitions import OBJECT_META
 
@@ -43,23 +43,31 @@ class PolicyStatusController:
         rules = spec["matchConstraints"]["resourceRules"]
         param = spec.get("paramKind", {})
         group, _, version = param.get("apiVersion", "").rpartition("/")
-        known = await _types({group, *(g for rule in rules for g in rule["apiGroups"])}, env)
-        matched = {gvk: typ for gvk, (plural, typ) in known.items() if _matches(rules, gvk, plural)}
+        known = await _cel_types_by_gvk(
+            {group, *(g for rule in rules for g in rule["apiGroups"])}, env
+        )
+        matched = {
+            gvk: typ
+            for gvk, (plural, typ) in known.items()
+            if _rules_match_kind(rules, gvk, plural)
+        }
         _, params = known.get((group, version, param.get("kind", "")), ("", DYN))
         status = {
             "observedGeneration": meta["generation"],
-            "typeChecking": {"expressionWarnings": list(_warnings(spec, matched, params)) or None},
+            "typeChecking": {
+                "expressionWarnings": list(_type_check_warnings(spec, matched, params)) or None
+            },
         }
         return Result(
             [Patch(VALIDATING_ADMISSION_POLICY, "", key, {"status": status}, "status", meta["uid"])]
         )
 
 
-async def _types(groups: set[str], env: Environment) -> dict[GVK, tuple[str, Type]]:
+async def _cel_types_by_gvk(groups: set[str], env: Environment) -> dict[GVK, tuple[str, CelType]]:
     """Return the plural and the CEL type of each kind in the API `groups`, keyed by GVK."""
     definitions = get_schema().definitions
     found = {
-        gvk_of(kind): (kind.plural, type_of(definitions.of(kind) or {}))
+        gvk_of(kind): (kind.plural, type_of(definitions.definition_for(kind) or {}))
         for kind in BUILT_IN
         if kind.group in groups
     }
@@ -78,7 +86,7 @@ async def _types(groups: set[str], env: Environment) -> dict[GVK, tuple[str, Typ
     return found
 
 
-def _matches(rules: list[Json], gvk: GVK, plural: str) -> bool:
+def _rules_match_kind(rules: list[Json], gvk: GVK, plural: str) -> bool:
     group, version, _ = gvk
     return any(
         group in rule["apiGroups"]
@@ -88,7 +96,9 @@ def _matches(rules: list[Json], gvk: GVK, plural: str) -> bool:
     )
 
 
-def _warnings(spec: Json, matched: dict[GVK, Type], params: Type) -> Iterator[Json]:
+def _type_check_warnings(
+    spec: Json, matched: dict[GVK, CelType], params: CelType
+) -> Iterator[Json]:
     compilers = {gvk: Compiler(spec, matched[gvk], params) for gvk in sorted(matched)[:_MAX_KINDS]}
     for index, validation in enumerate(spec.get("validations", ())):
         for field in filter(validation.get, ("expression", "messageExpression")):

@@ -49,7 +49,7 @@ from wherry.controllers.views import (
     ReplicationController,
     StatefulSet,
 )
-from wherry.controllers.workload.availability import resolve
+from wherry.controllers.workload.availability import resolve_int_or_percent
 from wherry.kinds.catalogue import KINDS
 
 _SCALED: Final = (REPLICA_SET, REPLICATION_CONTROLLER, DEPLOYMENT, STATEFUL_SET)
@@ -61,7 +61,7 @@ ALLOWED: Final = "DisruptionAllowed"
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class WorkloadScale:
     """The desired replicas of a workload that controls pods, with the workload's uid."""
 
     uid: str
@@ -69,7 +69,7 @@ class Scale:
 
 
 @dataclass(frozen=True, slots=True)
-class Expected:
+class ExpectedPodCounts:
     """A PodDisruptionBudget's `expectedPods` and `desiredHealthy`."""
 
     pods: int
@@ -80,9 +80,9 @@ class UnknownControllerError(Exception):
     """A pod belongs to a controller whose scale is unknown."""
 
 
-def expected(
-    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, Scale]
-) -> Expected:
+def expected_pod_counts(
+    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, WorkloadScale]
+) -> ExpectedPodCounts:
     """Return how many pods the budget expects, and how many of them must be healthy.
 
     Args:
@@ -95,15 +95,17 @@ def expected(
     """
     least, most_missing = budget.spec.min_available, budget.spec.max_unavailable
     if most_missing is not None:
-        total = _scale(pods, scales)
-        return Expected(total, max(total - resolve(most_missing, total, up=True), 0))
+        total = _total_desired_replicas(pods, scales)
+        return ExpectedPodCounts(
+            total, max(total - resolve_int_or_percent(most_missing, total, up=True), 0)
+        )
     if isinstance(least, str):
-        total = _scale(pods, scales)
-        return Expected(total, resolve(least, total, up=True))
-    return Expected(len(pods), least) if least is not None else Expected(0, 0)
+        total = _total_desired_replicas(pods, scales)
+        return ExpectedPodCounts(total, resolve_int_or_percent(least, total, up=True))
+    return ExpectedPodCounts(len(pods), least) if least is not None else ExpectedPodCounts(0, 0)
 
 
-def _scale(pods: Iterable[Pod], scales: Mapping[str, Scale]) -> int:
+def _total_desired_replicas(pods: Iterable[Pod], scales: Mapping[str, WorkloadScale]) -> int:
     """Sum the desired replicas of the pods' controllers; pods without a controller do not count."""
     wanted: dict[str, int] = {}
     for pod in pods:
@@ -111,13 +113,13 @@ def _scale(pods: Iterable[Pod], scales: Mapping[str, Scale]) -> int:
         if owner is None:
             continue
         if owner.uid not in scales:
-            raise UnknownControllerError(_unscaled(owner, pod))
+            raise UnknownControllerError(_why_scale_unknown(owner, pod))
         scale = scales[owner.uid]
         wanted[scale.uid] = scale.replicas
     return sum(wanted.values())
 
 
-def _unscaled(owner: OwnerReference, pod: Pod) -> str:
+def _why_scale_unknown(owner: OwnerReference, pod: Pod) -> str:
     """Return why the scale of this pod's controller is unknown."""
     address = owner.api_version, owner.kind
     kind = next((k for k in KINDS if (k.api_version, k.kind) == address), None)
@@ -129,7 +131,7 @@ def _unscaled(owner: OwnerReference, pod: Pod) -> str:
 
 
 def reconcile(
-    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, Scale], now: float
+    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, WorkloadScale], now: float
 ) -> Result:
     """Return the status patch and Events for one PodDisruptionBudget.
 
@@ -140,10 +142,10 @@ def reconcile(
         now: The current time, in epoch seconds.
     """
     try:
-        wanted = expected(budget, pods, scales)
+        wanted = expected_pod_counts(budget, pods, scales)
     except UnknownControllerError as error:
-        return _fail_safe(budget, str(error), now)
-    disrupted, recheck_at = _disrupted(budget, pods, now)
+        return _deny_all_disruptions(budget, str(error), now)
+    disrupted, recheck_at = _pending_disrupted_pods(budget, pods, now)
     healthy = sum(
         pod.ready and not pod.metadata.deleting and pod.metadata.name not in disrupted
         for pod in pods
@@ -157,31 +159,31 @@ def reconcile(
         "expectedPods": wanted.pods,
     }
     reason = "SufficientPods" if allowed else "InsufficientPods"
-    condition = _condition(budget, reason, "", allowed=bool(allowed), now=now)
+    condition = _disruption_allowed_condition(budget, reason, "", allowed=bool(allowed), now=now)
     gone = budget.status.disrupted_pods.keys() - disrupted.keys()
-    actions: list[Action] = [*_overdue(budget, pods, now)]
-    if _differs(budget, status, condition) or gone:
+    actions: list[Action] = [*_not_deleted_events(budget, pods, now)]
+    if _status_differs(budget, status, condition) or gone:
         status |= {"disruptedPods": {**disrupted, **dict.fromkeys(gone)}}
-        actions.append(_patch(budget, status, condition))
+        actions.append(_status_patch(budget, status, condition))
     return Result(actions, None if recheck_at is None else recheck_at - now)
 
 
-def _fail_safe(budget: DisruptionBudget, why: str, now: float) -> Result:
+def _deny_all_disruptions(budget: DisruptionBudget, why: str, now: float) -> Result:
     """Allow no disruptions while the expected number of pods is unknown."""
     ref = reference(POD_DISRUPTION_BUDGET, budget.metadata)
     message = f"Failed to calculate the number of expected pods: {why}"
-    condition = _condition(budget, "SyncFailed", why, allowed=False, now=now)
+    condition = _disruption_allowed_condition(budget, "SyncFailed", why, allowed=False, now=now)
     status: Json = {
         "observedGeneration": budget.metadata.generation,
         "disruptionsAllowed": 0,
     }
-    if not _differs(budget, status, condition):
+    if not _status_differs(budget, status, condition):
         return Result()
     told = Emit(ref, "Warning", "CalculateExpectedPodCountFailed", message)
-    return Result([told, _patch(budget, status, condition)])
+    return Result([told, _status_patch(budget, status, condition)])
 
 
-def _disrupted(
+def _pending_disrupted_pods(
     budget: DisruptionBudget, pods: Iterable[Pod], now: float
 ) -> tuple[dict[str, str], float | None]:
     """Return the `disruptedPods` entries still awaiting deletion, and the earliest expiry time."""
@@ -198,7 +200,9 @@ def _disrupted(
     return still, due
 
 
-def _overdue(budget: DisruptionBudget, pods: Iterable[Pod], now: float) -> Iterable[Emit]:
+def _not_deleted_events(
+    budget: DisruptionBudget, pods: Iterable[Pod], now: float
+) -> Iterable[Emit]:
     """Emit an Event for each evicted pod that was not deleted in time, and so counts again."""
     meta = budget.metadata
     for pod in pods:
@@ -211,7 +215,7 @@ def _overdue(budget: DisruptionBudget, pods: Iterable[Pod], now: float) -> Itera
             yield Emit(reference(POD, pod.metadata), "Warning", "NotDeleted", text)
 
 
-def _condition(
+def _disruption_allowed_condition(
     budget: DisruptionBudget, reason: str, message: str, *, allowed: bool, now: float
 ) -> Condition:
     status = "True" if allowed else "False"
@@ -226,7 +230,7 @@ def _condition(
     )
 
 
-def _differs(budget: DisruptionBudget, status: Json, condition: Condition) -> bool:
+def _status_differs(budget: DisruptionBudget, status: Json, condition: Condition) -> bool:
     was = budget.status
     now = {
         "observedGeneration": was.observed_generation,
@@ -238,7 +242,7 @@ def _differs(budget: DisruptionBudget, status: Json, condition: Condition) -> bo
     return not status.items() <= now.items() or find(was.conditions, ALLOWED) != condition
 
 
-def _patch(budget: DisruptionBudget, status: Json, condition: Condition) -> Patch:
+def _status_patch(budget: DisruptionBudget, status: Json, condition: Condition) -> Patch:
     """Return the patch of a PodDisruptionBudget's status, guarded by its resourceVersion.
 
     The guard keeps a concurrent eviction's update of the status from being overwritten.
@@ -274,7 +278,7 @@ def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[str]:
             budgets = caches[POD_DISRUPTION_BUDGET].by_index(
                 NAMESPACE_INDEX, pod.metadata.namespace
             )
-            found |= {b.metadata.key for b in budgets if b.covers(pod.metadata.labels)}
+            found |= {b.metadata.key for b in budgets if b.selects_labels(pod.metadata.labels)}
     return found
 
 
@@ -284,33 +288,37 @@ def _workload_keys(caches: Caches, old: _Sized | None, new: _Sized | None) -> se
     some = new if new is not None else old
     if sizes[0] == sizes[1] or some is None:
         return set()
-    return _budgets_in(caches, some.metadata.namespace)
+    return _budget_keys_in_namespace(caches, some.metadata.namespace)
 
 
-def _custom_keys(caches: Caches, old: CustomObject | None, new: CustomObject | None) -> set[str]:
+def _custom_workload_keys(
+    caches: Caches, old: CustomObject | None, new: CustomObject | None
+) -> set[str]:
     """Return the namespace's PodDisruptionBudget keys if a custom object's generation changed."""
     if new is None or (old is not None and old.metadata.generation == new.metadata.generation):
         return set()
-    return _budgets_in(caches, new.metadata.namespace)
+    return _budget_keys_in_namespace(caches, new.metadata.namespace)
 
 
-def _budgets_in(caches: Caches, namespace: str) -> set[str]:
+def _budget_keys_in_namespace(caches: Caches, namespace: str) -> set[str]:
     budgets = caches[POD_DISRUPTION_BUDGET].by_index(NAMESPACE_INDEX, namespace)
     return {b.metadata.key for b in budgets}
 
 
-def _scales(caches: Caches, pods: Iterable[Pod]) -> dict[str, Scale]:
-    found: dict[str, Scale] = {}
+def _cached_scales(caches: Caches, pods: Iterable[Pod]) -> dict[str, WorkloadScale]:
+    found: dict[str, WorkloadScale] = {}
     for pod in pods:
         owner = pod.metadata.controller
         if owner is not None and owner.uid not in found:
-            scale = _scale_of(caches, owner, pod.metadata.namespace)
+            scale = _cached_controller_scale(caches, owner, pod.metadata.namespace)
             if scale is not None:
                 found[owner.uid] = scale
     return found
 
 
-def _scale_of(caches: Caches, owner: OwnerReference, namespace: str) -> Scale | None:
+def _cached_controller_scale(
+    caches: Caches, owner: OwnerReference, namespace: str
+) -> WorkloadScale | None:
     """Return the cached scale of the pod controller `owner`, or None if it is unknown.
 
     For a ReplicaSet that belongs to a Deployment, the Deployment's scale is returned.
@@ -323,14 +331,19 @@ def _scale_of(caches: Caches, owner: OwnerReference, namespace: str) -> Scale | 
         if obj is None or obj.metadata.uid != owner.uid:
             return None
         above = obj.metadata.controller if kind == REPLICA_SET else None
-        if above is not None and (found := _scale_of(caches, above, namespace)) is not None:
+        if (
+            above is not None
+            and (found := _cached_controller_scale(caches, above, namespace)) is not None
+        ):
             return found
         replicas = obj.spec.replicas
-        return Scale(owner.uid, 1 if replicas is None else replicas)
+        return WorkloadScale(owner.uid, 1 if replicas is None else replicas)
     return None
 
 
-async def _custom_scales(env: Environment, pods: Iterable[Pod], namespace: str) -> dict[str, Scale]:
+async def _fetch_custom_scales(
+    env: Environment, pods: Iterable[Pod], namespace: str
+) -> dict[str, WorkloadScale]:
     """Read the scale subresources of the custom resources that control these pods."""
     found = {}
     for owner in {o.uid: o for pod in pods if (o := pod.metadata.controller)}.values():
@@ -338,7 +351,7 @@ async def _custom_scales(env: Environment, pods: Iterable[Pod], namespace: str) 
             with suppress(NotFoundError):
                 scale = await env.fetch_object(kind, owner.name, namespace, subresource="scale")
                 uid = scale["metadata"]["uid"]
-                found[uid] = Scale(uid, scale["spec"].get("replicas", 0))
+                found[uid] = WorkloadScale(uid, scale["spec"].get("replicas", 0))
     return found
 
 
@@ -351,7 +364,7 @@ class DisruptionController:
         self.sources = (
             Source(POD_DISRUPTION_BUDGET, own_key),
             Source(POD, _pod_keys),
-            Source(EVERY_CUSTOM_KIND, _custom_keys),
+            Source(EVERY_CUSTOM_KIND, _custom_workload_keys),
             *(Source(kind, _workload_keys) for kind in _SCALED),
         )
         self.indices = (
@@ -367,7 +380,7 @@ class DisruptionController:
         pods = [
             pod
             for pod in env.caches[POD].by_index(NAMESPACE_INDEX, namespace)
-            if budget.covers(pod.metadata.labels)
+            if budget.selects_labels(pod.metadata.labels)
         ]
-        scales = _scales(env.caches, pods) | await _custom_scales(env, pods, namespace)
+        scales = _cached_scales(env.caches, pods) | await _fetch_custom_scales(env, pods, namespace)
         return reconcile(budget, pods, scales, env.now)

@@ -32,7 +32,7 @@ _SPECS: Final = {LIMIT_RANGE: {"limits": [_DEFAULTS]}, RESOURCE_QUOTA: {"hard": 
 """The LimitRange comes first: without its defaults, the quota refuses pods that name no limits."""
 
 
-def _its_namespace(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _fence_namespace_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     meta = (new or old).metadata
     return (meta.namespace,) if meta.name == fence.LIMITS and not (old and new) else ()
 
@@ -42,7 +42,10 @@ class FenceController:
 
     name = "namespace-fence-controller"
     indices = ()
-    sources = (Source(NAMESPACE, own_key), *(Source(kind, _its_namespace) for kind in _SPECS))
+    sources = (
+        Source(NAMESPACE, own_key),
+        *(Source(kind, _fence_namespace_keys) for kind in _SPECS),
+    )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         namespace = env.caches[NAMESPACE].get(key)

@@ -35,10 +35,10 @@ from wherry.control.framework import (
     namespace_index,
     split_key,
 )
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, list_custom_kinds
 from wherry.controllers.views import ResourceQuota
 from wherry.kinds.catalogue import KINDS
-from wherry.kinds.usage import add, in_scope, tracked, usage_of
+from wherry.kinds.usage import add_usage, in_scope, tracked_resource_names, usage_of
 
 RESYNC_S: Final = 300.0
 """When to count again without a reason (`--resource-quota-sync-period`)."""
@@ -58,12 +58,12 @@ def reconcile(
     hard = quota.spec.get("hard", {})
     used: dict[str, str] = {}
     for kind, objects in content.items():
-        names = tracked(kind, hard)
+        names = tracked_resource_names(kind, hard)
         used |= dict.fromkeys(names, "0")
         for obj in objects:
             if in_scope(kind, obj, {"spec": quota.spec}):
                 taken = usage_of(kind, obj, now=now)
-                used = add(used, {name: taken[name] for name in names if name in taken})
+                used = add_usage(used, {name: taken[name] for name in names if name in taken})
     status = {"hard": hard, "used": used}
     if status == quota.status:
         return Result(again_s=RESYNC_S)
@@ -84,7 +84,9 @@ def reconcile(
     return Result([patch], RESYNC_S)
 
 
-def _uncounted(_caches: Caches, old: Any, new: ResourceQuota | None) -> Iterable[str]:
+def _new_or_changed_quota_keys(
+    _caches: Caches, old: Any, new: ResourceQuota | None
+) -> Iterable[str]:
     """Return a ResourceQuota's key if it is new, or if `status.hard` differs from `spec.hard`.
 
     A mere change of `status.used` by admission queues nothing.
@@ -94,33 +96,35 @@ def _uncounted(_caches: Caches, old: Any, new: ResourceQuota | None) -> Iterable
     return (new.metadata.key,)
 
 
-def _freed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _quota_keys_on_delete(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the keys of the ResourceQuotas in a deleted object's namespace."""
-    return _quotas(caches, old) if new is None else ()
+    return _quota_keys_in_namespace(caches, old) if new is None else ()
 
 
-def _pod_changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _quota_keys_on_pod_change(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the namespace's ResourceQuota keys if a pod finished, was deleted or was resized."""
-    if old is None or (new is not None and _stage(new) == _stage(old)):
+    if old is None or (
+        new is not None and _quota_relevant_fields(new) == _quota_relevant_fields(old)
+    ):
         return ()
     if new is not None and new.metadata.deleting and not new.finished:
         return ()  # a deletion is a new generation too, but frees nothing yet
-    return _quotas(caches, old)
+    return _quota_keys_in_namespace(caches, old)
 
 
-def _stage(pod: Pod) -> tuple[bool, int]:
+def _quota_relevant_fields(pod: Pod) -> tuple[bool, int]:
     return pod.finished, pod.metadata.generation
 
 
-def _changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _quota_keys_on_change(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the namespace's ResourceQuota keys when an object is updated or deleted.
 
     This is for kinds whose usage an update can lower, such as Services and claims.
     """
-    return () if old is None else _quotas(caches, new or old)
+    return () if old is None else _quota_keys_in_namespace(caches, new or old)
 
 
-def _defined(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _quota_keys_on_crd_change(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the keys of the ResourceQuotas that count the kind of a changed CRD."""
     name = f"count/{(new or old).metadata.name}"
     return [
@@ -128,12 +132,16 @@ def _defined(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     ]
 
 
-def _quotas(caches: Caches, obj: Any) -> list[str]:
+def _quota_keys_in_namespace(caches: Caches, obj: Any) -> list[str]:
     found = caches[RESOURCE_QUOTA].by_index(NAMESPACE_INDEX, obj.metadata.namespace)
     return [quota.metadata.key for quota in found]
 
 
-_WAKES: Final = {POD: _pod_changed, SERVICE: _changed, PERSISTENT_VOLUME_CLAIM: _changed}
+_WAKES: Final = {
+    POD: _quota_keys_on_pod_change,
+    SERVICE: _quota_keys_on_change,
+    PERSISTENT_VOLUME_CLAIM: _quota_keys_on_change,
+}
 
 
 class ResourceQuotaController:
@@ -145,18 +153,25 @@ class ResourceQuotaController:
     def __init__(self, kinds: Sequence[Kind] = KINDS) -> None:
         self._kinds = [kind for kind in kinds if kind.namespaced and kind != EVENT]
         self.sources = (
-            Source(RESOURCE_QUOTA, _uncounted),
-            Source(CUSTOM_RESOURCE_DEFINITION, _defined),
-            Source(EVERY_CUSTOM_KIND, _freed, _DELAY_S),
-            *(Source(kind, _WAKES.get(kind, _freed), _DELAY_S) for kind in self._kinds),
+            Source(RESOURCE_QUOTA, _new_or_changed_quota_keys),
+            Source(CUSTOM_RESOURCE_DEFINITION, _quota_keys_on_crd_change),
+            Source(EVERY_CUSTOM_KIND, _quota_keys_on_delete, _DELAY_S),
+            *(
+                Source(kind, _WAKES.get(kind, _quota_keys_on_delete), _DELAY_S)
+                for kind in self._kinds
+            ),
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         quota: ResourceQuota | None = env.caches[RESOURCE_QUOTA].get(key)
         if quota is None or quota.metadata.deleting:
             return Result()
-        kinds = (*self._kinds, *custom_kinds(env.caches))
-        counted = [k for k in kinds if k.namespaced and tracked(k, quota.spec.get("hard", {}))]
+        kinds = (*self._kinds, *list_custom_kinds(env.caches))
+        counted = [
+            k
+            for k in kinds
+            if k.namespaced and tracked_resource_names(k, quota.spec.get("hard", {}))
+        ]
         namespace, _ = split_key(key)
         content = {kind: await env.fetch_objects(kind, namespace) for kind in counted}
         return reconcile(quota, content, now=env.now)

@@ -31,26 +31,26 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Environment,
+    OutcomeEvents,
     Patch,
     Result,
     Source,
-    Telling,
     own_key,
     reference,
 )
-from wherry.controllers.live import BEHIND, deletes, same_spec
+from wherry.controllers.live import BEHIND, cached_matches_live, has_delete_action
 from wherry.controllers.stateful_set.pod import (
     DELETE,
     POD_NAME,
+    build_stateful_pod,
     claim_names,
-    goes_with_former_set,
-    goes_with_pod,
     identity_labels,
+    is_owned_by_deleted_set,
+    is_owned_by_pod,
     new_claims,
     ordinal_of,
     pod_name,
-    stateful_pod,
-    with_owner,
+    pvc_owner_patch,
 )
 from wherry.controllers.views import (
     ControllerRevision,
@@ -58,17 +58,21 @@ from wherry.controllers.views import (
     StatefulSet,
     StatefulSetStatus,
 )
-from wherry.controllers.workload.availability import ROLLING_UPDATE, count_available, resolve
+from wherry.controllers.workload.availability import (
+    ROLLING_UPDATE,
+    count_available,
+    resolve_int_or_percent,
+)
 from wherry.controllers.workload.dependents import INDICES, dependents_of
 from wherry.controllers.workload.history import (
     POD_REVISION,
-    History,
-    read,
-    record,
+    RevisionHistory,
+    ensure_current_revision,
+    prune_old_revisions,
     revision_name,
-    surplus,
+    split_revisions,
 )
-from wherry.controllers.workload.ownership import claimant_keys
+from wherry.controllers.workload.ownership import owner_or_adopter_keys
 
 PARALLEL: Final = "Parallel"
 HASH_LABEL: Final = "controller.kubernetes.io/hash"
@@ -78,7 +82,7 @@ _NEW_PODS: Final = 500
 
 
 @dataclass(slots=True)
-class _Pass:
+class _StatefulSetSync:
     """The working state of one StatefulSet reconcile: pods by ordinal, claims, planned actions."""
 
     sts: StatefulSet
@@ -94,36 +98,43 @@ class _Pass:
     deletions: list[Action] = field(default_factory=list)
 
     @property
-    def ordered(self) -> bool:
+    def is_ordered_ready(self) -> bool:
         return self.sts.spec.pod_management_policy != PARALLEL
 
     @property
-    def wanted(self) -> range:
+    def desired_ordinals(self) -> range:
         start = self.sts.spec.ordinals.start
         return range(start, start + self.sts.replicas)
 
     @property
-    def rolling(self) -> SetRollingUpdate | None:
+    def rolling_update(self) -> SetRollingUpdate | None:
         """Return the StatefulSet's `rollingUpdate` settings, or None for the OnDelete strategy."""
         strategy = self.sts.spec.update_strategy
         if strategy.type != ROLLING_UPDATE:
             return None
         return strategy.rolling_update or SetRollingUpdate()
 
-    def serves(self, ordinal: int) -> bool:
+    def is_pod_available(self, ordinal: int) -> bool:
         """Tell whether the pod `ordinal` is available, and neither terminating nor finished."""
         return ordinal in self.available and self.pods[ordinal].active
 
-    def delete(self, ordinal: int) -> None:
+    def plan_pod_deletion(self, ordinal: int) -> None:
         meta = self.pods[ordinal].metadata
-        telling = self.telling("delete", f"Pod {meta.name}")
+        telling = self.event_template("delete", f"Pod {meta.name}")
         self.deletions.append(
-            Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling, ordered=self.ordered)
+            Delete(
+                POD,
+                meta.namespace,
+                meta.name,
+                meta.uid,
+                telling=telling,
+                ordered=self.is_ordered_ready,
+            )
         )
 
-    def telling(self, verb: str, what: str) -> Telling:
+    def event_template(self, verb: str, what: str) -> OutcomeEvents:
         text = f"{verb} {what} in StatefulSet {self.sts.metadata.name}"
-        return Telling(
+        return OutcomeEvents(
             reference(STATEFUL_SET, self.sts.metadata),
             success=(f"Successful{verb.title()}", f"{text} successful"),
             failure=(f"Failed{verb.title()}", f"{text} failed error: {{error}}"),
@@ -161,12 +172,12 @@ def reconcile(
         One write to the history; or the status, counted from what is, and then claims, creations
         and deletions.
     """
-    history = read(sts.spec.template, revisions)
+    history = split_revisions(sts.spec.template, revisions)
     if current and not sts.metadata.deleting:
         if name_taken and history.current is None:
             count = (sts.status.collision_count or 0) + 1
-            return Result([_set_status(sts, replace(sts.status, collision_count=count))])
-        step = record(
+            return Result([_status_patch(sts, replace(sts.status, collision_count=count))])
+        step = ensure_current_revision(
             STATEFUL_SET,
             sts.metadata,
             sts.spec.template,
@@ -178,27 +189,27 @@ def reconcile(
             return Result([step])
     if history.current is None:
         return NOTHING
-    this, again_s = _look(sts, pods, claims, revisions, history.current, now)
-    status = _status(this, current=current)
-    actions: list[Action] = [_set_status(sts, status)] if status != sts.status else []
+    this, again_s = _initial_sync_state(sts, pods, claims, revisions, history.current, now)
+    status = _compute_status(this, current=current)
+    actions: list[Action] = [_status_patch(sts, status)] if status != sts.status else []
     if not current or sts.metadata.deleting:
         return Result(actions, again_s)
-    _keep_claims(this)
-    if _fill(this) and _shrink(this):
-        _roll(this)
+    _sync_pvc_owners(this)
+    if _ensure_desired_pods(this) and _scale_down(this):
+        _plan_rolling_update(this)
     actions += this.actions
-    actions += _clean_up(this, history, status)
+    actions += _prune_old_revisions(this, history, status)
     return Result(actions, again_s)
 
 
-def _look(
+def _initial_sync_state(
     sts: StatefulSet,
     pods: Sequence[Pod],
     claims: Mapping[str, ObjectMeta],
     revisions: Sequence[ControllerRevision],
     update: ControllerRevision,
     now: float,
-) -> tuple[_Pass, float | None]:
+) -> tuple[_StatefulSetSync, float | None]:
     """Return the pass's initial state, and the seconds until another pod is available, or None."""
     by_ordinal = {n: pod for pod in pods if (n := ordinal_of(sts, pod)) is not None}
     running = {n: pod for n, pod in by_ordinal.items() if pod.status.phase == "Running"}
@@ -206,7 +217,7 @@ def _look(
         n: count_available((pod,), sts.spec.min_ready_seconds, now) for n, pod in running.items()
     }
     last = [r for r in revisions if r.metadata.name == sts.status.current_revision]
-    this = _Pass(
+    this = _StatefulSetSync(
         sts,
         by_ordinal,
         claims,
@@ -217,7 +228,7 @@ def _look(
     return this, min((s for _, s in counted.values() if s is not None), default=None)
 
 
-def _keep_claims(this: _Pass) -> None:
+def _sync_pvc_owners(this: _StatefulSetSync) -> None:
     """Plan patches that give the pods' PVCs the owners that the retention policy asks for.
 
     They are applied before any pod is deleted.
@@ -226,60 +237,62 @@ def _keep_claims(this: _Pass) -> None:
         for _, name in claim_names(this.sts, ordinal):
             claim = this.claims.get(name)
             if claim is not None and not claim.deleting:
-                patch = with_owner(this.sts, pod, claim, wanted=ordinal in this.wanted)
+                patch = pvc_owner_patch(
+                    this.sts, pod, claim, wanted=ordinal in this.desired_ordinals
+                )
                 this.patches += [patch] if patch is not None else []
 
 
-def _in_reach(wanted: range, existing: Collection[int]) -> list[int]:
+def _ordinals_to_process(wanted: range, existing: Collection[int]) -> list[int]:
     """Return the wanted ordinals that have a pod, and the first of those that have none."""
     return sorted({*wanted[: len(existing) + _NEW_PODS], *(n for n in existing if n in wanted)})
 
 
-def _fill(this: _Pass) -> bool:
+def _ensure_desired_pods(this: _StatefulSetSync) -> bool:
     """Plan the creation or repair of each wanted pod; return False if OrderedReady must wait."""
-    for ordinal in _in_reach(this.wanted, this.pods):
+    for ordinal in _ordinals_to_process(this.desired_ordinals, this.pods):
         pod = this.pods.get(ordinal)
         if pod is None:
-            _create(this, ordinal)
+            _create_pod(this, ordinal)
         elif pod.finished:
             if not pod.metadata.deleting:
-                this.delete(ordinal)  # the next one is made when this one is gone
+                this.plan_pod_deletion(ordinal)  # the next one is made when this one is gone
         else:
-            _repair(this, ordinal, pod)
-        if this.ordered and not (pod is not None and this.serves(ordinal)):
+            _repair_pod(this, ordinal, pod)
+        if this.is_ordered_ready and not (pod is not None and this.is_pod_available(ordinal)):
             return False
     return True
 
 
-def _create(this: _Pass, ordinal: int) -> None:
+def _create_pod(this: _StatefulSetSync, ordinal: int) -> None:
     name, namespace = pod_name(this.sts, ordinal), this.sts.metadata.namespace
     there = [this.claims[n] for _, n in claim_names(this.sts, ordinal) if n in this.claims]
     scaled = this.sts.spec.persistent_volume_claim_retention_policy.when_scaled
-    if scaled == DELETE and any(goes_with_pod(claim, name) for claim in there):
+    if scaled == DELETE and any(is_owned_by_pod(claim, name) for claim in there):
         return
-    telling = this.telling("create", f"Pod {name}")
+    telling = this.event_template("create", f"Pod {name}")
     for claim in there:
-        going = claim.deleting or goes_with_former_set(claim, this.sts)
+        going = claim.deleting or is_owned_by_deleted_set(claim, this.sts)
         if going and telling.failure is not None:
             reason, text = telling.failure
             message = text.replace("{error}", f"pvc {claim.name} is being deleted")
             this.told.append(Emit(telling.ref, "Warning", reason, message))
             return
     _create_claims(this, ordinal)
-    rolling = this.rolling
-    held_back = rolling is not None and ordinal - this.wanted.start < rolling.partition
-    body = stateful_pod(this.sts, ordinal, this.current if held_back else this.update)
+    rolling = this.rolling_update
+    held_back = rolling is not None and ordinal - this.desired_ordinals.start < rolling.partition
+    body = build_stateful_pod(this.sts, ordinal, this.current if held_back else this.update)
     this.new_pods.append(Create(POD, namespace, body, telling=telling))
 
 
-def _create_claims(this: _Pass, ordinal: int) -> None:
+def _create_claims(this: _StatefulSetSync, ordinal: int) -> None:
     ref, name = reference(STATEFUL_SET, this.sts.metadata), pod_name(this.sts, ordinal)
     for body in new_claims(this.sts, ordinal):
         claim = body["metadata"]["name"]
         if claim in this.claims:
             continue
         of = f"in StatefulSet {this.sts.metadata.name}"
-        telling = Telling(
+        telling = OutcomeEvents(
             ref,
             success=("SuccessfulCreate", f"create Claim {claim} Pod {name} {of} success"),
             failure=(
@@ -293,7 +306,7 @@ def _create_claims(this: _Pass, ordinal: int) -> None:
         )
 
 
-def _repair(this: _Pass, ordinal: int, pod: Pod) -> None:
+def _repair_pod(this: _StatefulSetSync, ordinal: int, pod: Pod) -> None:
     """Plan to create a Pending pod's missing PVCs, and to fix an adopted pod's identity labels."""
     if pod.metadata.deleting:
         return
@@ -301,41 +314,43 @@ def _repair(this: _Pass, ordinal: int, pod: Pod) -> None:
         _create_claims(this, ordinal)
     meta = pod.metadata
     if meta.labels.get(POD_NAME) != meta.name:
-        telling = this.telling("update", f"Pod {meta.name}")
+        telling = this.event_template("update", f"Pod {meta.name}")
         body = {"metadata": {"labels": identity_labels(this.sts, ordinal)}}
         this.patches.append(
             Patch(POD, meta.namespace, meta.name, body, uid=meta.uid, telling=telling)
         )
 
 
-def _shrink(this: _Pass) -> bool:
+def _scale_down(this: _StatefulSetSync) -> bool:
     """Plan to delete the pods beyond `replicas`; return False if OrderedReady must wait.
 
     With OrderedReady, an unavailable pod blocks the scale-down, unless it is the lowest unavailable
     one among the surplus pods.
     """
-    condemned = sorted((n for n in this.pods if n not in this.wanted), reverse=True)
-    broken = [ordinal for ordinal in condemned if not this.serves(ordinal)]
+    condemned = sorted((n for n in this.pods if n not in this.desired_ordinals), reverse=True)
+    broken = [ordinal for ordinal in condemned if not this.is_pod_available(ordinal)]
     for ordinal in condemned:
         going = this.pods[ordinal].metadata.deleting
-        if not going and (not this.ordered or this.serves(ordinal) or ordinal == broken[-1]):
-            this.delete(ordinal)
-        if this.ordered:
+        if not going and (
+            not this.is_ordered_ready or this.is_pod_available(ordinal) or ordinal == broken[-1]
+        ):
+            this.plan_pod_deletion(ordinal)
+        if this.is_ordered_ready:
             return False
     return True
 
 
-def _roll(this: _Pass) -> None:
+def _plan_rolling_update(this: _StatefulSetSync) -> None:
     """Take one step of a rolling update: replace unavailable pods first, then available ones.
 
     A pod that is not ready still has its state: a database without a quorum has no ready member. So
     these too are replaced only `maxUnavailable` at a time, and the next waits for the successor.
     """
-    rolling, wanted = this.rolling, this.wanted
+    rolling, wanted = this.rolling_update, this.desired_ordinals
     if rolling is None:
         return
-    most = max(1, resolve(rolling.max_unavailable, len(wanted), up=False))
-    away = len(wanted) - sum(n in wanted and this.serves(n) for n in this.pods)
+    most = max(1, resolve_int_or_percent(rolling.max_unavailable, len(wanted), up=False))
+    away = len(wanted) - sum(n in wanted and this.is_pod_available(n) for n in this.pods)
     rolled = wanted[rolling.partition :]
     there = sorted((n for n in this.pods if n in rolled), reverse=True)
     name = this.update.metadata.name
@@ -346,19 +361,23 @@ def _roll(this: _Pass) -> None:
     ]
     waiting = set(old)
     broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
-    working = [n for n in old if this.serves(n)]
-    replacing = len(rolled) - sum(n in waiting or this.serves(n) for n in there)
+    working = [n for n in old if this.is_pod_available(n)]
+    replacing = len(rolled) - sum(n in waiting or this.is_pod_available(n) for n in there)
     for ordinal in (*broken[: max(0, most - replacing)], *working[: max(0, most - away)]):
-        this.delete(ordinal)
+        this.plan_pod_deletion(ordinal)
 
 
-def _clean_up(this: _Pass, history: History, status: StatefulSetStatus) -> list[Action]:
+def _prune_old_revisions(
+    this: _StatefulSetSync, history: RevisionHistory, status: StatefulSetStatus
+) -> list[Action]:
     """Return deletions of old ControllerRevisions, except `currentRevision` and those in use."""
     used = {pod.metadata.labels.get(POD_REVISION, "") for pod in this.pods.values()}
-    return surplus(history, {*used, status.current_revision}, this.sts.spec.revision_history_limit)
+    return prune_old_revisions(
+        history, {*used, status.current_revision}, this.sts.spec.revision_history_limit
+    )
 
 
-def _status(this: _Pass, *, current: bool) -> StatefulSetStatus:
+def _compute_status(this: _StatefulSetSync, *, current: bool) -> StatefulSetStatus:
     """Compute the StatefulSet's status; `observedGeneration` advances only if `current`.
 
     `current` is false while the cache lacks the controller's earlier writes.
@@ -378,12 +397,12 @@ def _status(this: _Pass, *, current: bool) -> StatefulSetStatus:
         collision_count=sts.status.collision_count or 0,
     )
     everywhere = {status.updated_replicas, status.ready_replicas, status.replicas}
-    if this.rolling is not None and everywhere == {sts.replicas}:
+    if this.rolling_update is not None and everywhere == {sts.replicas}:
         return replace(status, current_revision=new, current_replicas=status.updated_replicas)
     return status
 
 
-def _set_status(sts: StatefulSet, status: StatefulSetStatus) -> Patch:
+def _status_patch(sts: StatefulSet, status: StatefulSetStatus) -> Patch:
     """Return the StatefulSet's status patch, omitting the zero counters that upstream omits."""
     body: Json = {
         "observedGeneration": status.observed_generation or None,
@@ -416,8 +435,8 @@ class StatefulSetController:
         self.indices = INDICES
         self.sources = (
             Source(STATEFUL_SET, own_key),
-            Source(POD, claimant_keys(STATEFUL_SET), _COALESCE_S),
-            Source(CONTROLLER_REVISION, claimant_keys(STATEFUL_SET)),
+            Source(POD, owner_or_adopter_keys(STATEFUL_SET), _COALESCE_S),
+            Source(CONTROLLER_REVISION, owner_or_adopter_keys(STATEFUL_SET)),
             Source(PERSISTENT_VOLUME_CLAIM, _claim_keys),
         )
 
@@ -436,7 +455,7 @@ class StatefulSetController:
         result = reconcile(
             sts,
             pods,
-            _claims(sts, pods, env.caches),
+            _existing_pvcs(sts, pods, env.caches),
             revisions,
             now=env.now,
             current=env.current,
@@ -446,18 +465,20 @@ class StatefulSetController:
         owns = any(
             isinstance(a, Patch) and a.kind == PERSISTENT_VOLUME_CLAIM for a in result.actions
         )
-        if (owns or deletes(result)) and not await same_spec(env, STATEFUL_SET, sts.metadata):
+        if (owns or has_delete_action(result)) and not await cached_matches_live(
+            env, STATEFUL_SET, sts.metadata
+        ):
             return BEHIND
         return result
 
 
-def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:
+def _existing_pvcs(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:
     """Return the metadata of the existing PVCs of actual and desired pods, by PVC name."""
     if not sts.spec.volume_claim_templates:
         return {}
     start = sts.spec.ordinals.start
     ordinals = {n for pod in pods if (n := ordinal_of(sts, pod)) is not None}
-    ordinals.update(_in_reach(range(start, start + sts.replicas), ordinals))
+    ordinals.update(_ordinals_to_process(range(start, start + sts.replicas), ordinals))
     found = {}
     for ordinal in ordinals:
         for _, name in claim_names(sts, ordinal):

@@ -21,8 +21,8 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, OwnerReference, Pod
 from wherry.control.framework import Action, controller_reference
 from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
-from wherry.controllers.workload.history import POD_REVISION, template_of
-from wherry.controllers.workload.ownership import set_owners
+from wherry.controllers.workload.history import POD_REVISION, revision_template
+from wherry.controllers.workload.ownership import set_owners_patch
 from wherry.controllers.workload.template import new_pod
 
 POD_NAME: Final = "statefulset.kubernetes.io/pod-name"
@@ -48,9 +48,9 @@ def identity_labels(sts: StatefulSet, ordinal: int) -> dict[str, str]:
     return {POD_NAME: pod_name(sts, ordinal), POD_INDEX: str(ordinal)}
 
 
-def stateful_pod(sts: StatefulSet, ordinal: int, revision: ControllerRevision) -> Json:
+def build_stateful_pod(sts: StatefulSet, ordinal: int, revision: ControllerRevision) -> Json:
     """Build the StatefulSet's pod `ordinal` from the pod template in `revision`."""
-    template = template_of(revision)
+    template = revision_template(revision)
     claimed = {
         name: {"name": name, "persistentVolumeClaim": {"claimName": claim}}
         for name, claim in claim_names(sts, ordinal)
@@ -103,12 +103,12 @@ def new_claims(sts: StatefulSet, ordinal: int) -> Iterator[Json]:
         }
 
 
-def goes_with_pod(claim: ObjectMeta, name: str) -> bool:
+def is_owned_by_pod(claim: ObjectMeta, name: str) -> bool:
     """Tell whether a PVC is owned by a pod called `name`, and so is deleted with that pod."""
     return any((ref.kind, ref.name) == (POD.kind, name) for ref in claim.owner_references)
 
 
-def goes_with_former_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
+def is_owned_by_deleted_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
     """Tell whether a PVC's only owners are deleted StatefulSets with the same name as `sts`.
 
     The garbage collector is about to delete such a claim.
@@ -120,7 +120,9 @@ def goes_with_former_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
     )
 
 
-def with_owner(sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool) -> Action | None:
+def pvc_owner_patch(
+    sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool
+) -> Action | None:
     """Return the patch that sets a PVC's owner by the retention policy; None if none is due.
 
     A claim that has another controller, or an owner of the same name that is gone, is left
@@ -133,24 +135,24 @@ def with_owner(sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool) -
         wanted: Whether the set still wants the pod.
     """
     uids = (sts.metadata.uid, pod.metadata.uid)
-    ours = [ref for ref in claim.owner_references if _names(ref, sts, pod)]
+    ours = [ref for ref in claim.owner_references if _refers_to_set_or_pod(ref, sts, pod)]
     others = [ref for ref in claim.owner_references if ref not in ours]
     if any(ref.uid not in uids for ref in ours) or any(ref.controller for ref in others):
         return None
-    owners = _owner(sts, pod, wanted=wanted)
+    owners = _desired_pvc_owners(sts, pod, wanted=wanted)
     if [to_dict(ref) for ref in ours] == owners:
         return None
-    return set_owners(PERSISTENT_VOLUME_CLAIM, claim, [*map(to_dict, others), *owners])
+    return set_owners_patch(PERSISTENT_VOLUME_CLAIM, claim, [*map(to_dict, others), *owners])
 
 
-def _names(ref: OwnerReference, sts: StatefulSet, pod: Pod) -> bool:
+def _refers_to_set_or_pod(ref: OwnerReference, sts: StatefulSet, pod: Pod) -> bool:
     return (ref.kind, ref.name) in (
         (STATEFUL_SET.kind, sts.metadata.name),
         (POD.kind, pod.metadata.name),
     )
 
 
-def _owner(sts: StatefulSet, pod: Pod, *, wanted: bool) -> list[dict[str, Any]]:
+def _desired_pvc_owners(sts: StatefulSet, pod: Pod, *, wanted: bool) -> list[dict[str, Any]]:
     retention = sts.spec.persistent_volume_claim_retention_policy
     if not wanted and retention.when_scaled == DELETE:
         return [controller_reference(POD, pod.metadata)]

@@ -34,13 +34,13 @@ from wherry.control.framework import (
     Source,
 )
 from wherry.control.guarded import normal, patch_status, warning
-from wherry.controllers.live import live_node
+from wherry.controllers.live import fetch_live_node
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
-    claims_of_pod,
-    pods_of,
-    volumes_of,
+    claim_keys_of_pod,
+    pods_using_claim,
+    volumes_bound_to_claim,
 )
 
 MAX_UNMOUNT_S: Final = 360.0
@@ -49,45 +49,49 @@ _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _FAILED: Final = "FailedAttachVolume"
 
 
-def _disks(*volumes: PersistentVolume | None) -> list[str]:
+def _csi_unique_names(*volumes: PersistentVolume | None) -> list[str]:
     return [each.spec.csi.unique_name for each in volumes if each and each.spec.csi]
 
 
-_BY_DISK: Final = Index(VOLUME, "disk", _disks)
+_BY_DISK: Final = Index(VOLUME, "disk", _csi_unique_names)
 _BY_VOLUME: Final = Index(ATTACHMENT, "volume", lambda a: (a.spec.source.persistent_volume_name,))
 _BY_NODE: Final = Index(ATTACHMENT, "node", lambda a: (a.spec.node_name,))
 
 
-def _volume_of(caches: Caches, attachment: VolumeAttachment) -> PersistentVolume | None:
+def _attachment_volume(caches: Caches, attachment: VolumeAttachment) -> PersistentVolume | None:
     volume: PersistentVolume | None
     volume = caches[VOLUME].get(attachment.spec.source.persistent_volume_name)
     return volume
 
 
-def _of_pod(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    claims = claims_of_pod(caches, old, new)
-    return claims and [disk for key in claims for disk in _disks(*volumes_of(caches, key))]
+def _volume_keys_of_pod(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    claims = claim_keys_of_pod(caches, old, new)
+    return claims and [
+        disk for key in claims for disk in _csi_unique_names(*volumes_bound_to_claim(caches, key))
+    ]
 
 
-def _of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return _disks(*volumes_of(caches, (new or old).metadata.key))
+def _volume_keys_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return _csi_unique_names(*volumes_bound_to_claim(caches, (new or old).metadata.key))
 
 
-def _of_node(_caches: Caches, old: Node | None, _new: Node | None) -> Iterable[str]:
+def _volume_keys_of_node(_caches: Caches, old: Node | None, _new: Node | None) -> Iterable[str]:
     return () if old is None else old.status.volumes_in_use
 
 
-def _users(caches: Caches, volume: PersistentVolume) -> list[Pod]:
+def _pods_using_volume(caches: Caches, volume: PersistentVolume) -> list[Pod]:
     """Return the scheduled, unfinished pods that use the volume through its claim."""
     claim = caches[CLAIM].get(volume.claim_key)
     if claim is not None and claim.spec.volume_name != volume.metadata.name:
         return []
     if claim is not None and not volume.names(claim.metadata):
         return []
-    return [p for p in pods_of(caches, volume.claim_key) if p.spec.node_name and not p.finished]
+    return [
+        p for p in pods_using_claim(caches, volume.claim_key) if p.spec.node_name and not p.finished
+    ]
 
 
-class _Use(NamedTuple):
+class _VolumeUse(NamedTuple):
     pod: Pod
     volume: PersistentVolume
 
@@ -98,12 +102,15 @@ class AttachDetachController:
     name = "persistentvolume-attach-detach-controller"
     indices = (_BY_DISK, _BY_VOLUME, VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
     sources = (
-        Source(POD, _of_pod),
-        Source(CLAIM, _of_claim),
-        Source(NODE, _of_node),
-        Source(VOLUME, lambda _, old, new: _disks(old, new)),
-        Source(ATTACHMENT, lambda caches, old, new: _disks(_volume_of(caches, new or old))),
-        Source(CSI_DRIVER, lambda caches, *_: _disks(*caches[VOLUME].values())),
+        Source(POD, _volume_keys_of_pod),
+        Source(CLAIM, _volume_keys_of_claim),
+        Source(NODE, _volume_keys_of_node),
+        Source(VOLUME, lambda _, old, new: _csi_unique_names(old, new)),
+        Source(
+            ATTACHMENT,
+            lambda caches, old, new: _csi_unique_names(_attachment_volume(caches, new or old)),
+        ),
+        Source(CSI_DRIVER, lambda caches, *_: _csi_unique_names(*caches[VOLUME].values())),
     )
 
     def __init__(self) -> None:
@@ -118,7 +125,11 @@ class AttachDetachController:
         volumes: Sequence[PersistentVolume] = caches[VOLUME].by_index(_BY_DISK.name, key)
         if not volumes or (source := volumes[0].spec.csi) is None:
             return NOTHING
-        uses = [_Use(pod, volume) for volume in volumes for pod in _users(caches, volume)]
+        uses = [
+            _VolumeUse(pod, volume)
+            for volume in volumes
+            for pod in _pods_using_volume(caches, volume)
+        ]
         actual: dict[str, VolumeAttachment] = {
             each.spec.node_name: each
             for volume in volumes
@@ -137,11 +148,11 @@ class AttachDetachController:
             if not (meta := actual[node].metadata).deleting
             and not (node in used and _may_be_mounting(actual[node], env.now - since))
             and _may_detach(key, caches[NODE].get(node), env.now - since)
-            and _may_detach(key, await live_node(env, node), env.now - since)
+            and _may_detach(key, await fetch_live_node(env, node), env.now - since)
         ]
         if required:
             claimed = [use for use in uses if caches[CLAIM].get(use.volume.claim_key)]
-            actions += _attach(source, claimed, actual)
+            actions += _attach_actions(source, claimed, actual)
         return Result(actions, _RECHECK_S if unwanted else None)
 
 
@@ -163,11 +174,11 @@ def _may_detach(disk: str, node: Node | None, waited_s: float) -> bool:
     return not ready and waited_s >= MAX_UNMOUNT_S
 
 
-def _attach(
-    source: CSISource, uses: Sequence[_Use], actual: dict[str, VolumeAttachment]
+def _attach_actions(
+    source: CSISource, uses: Sequence[_VolumeUse], actual: dict[str, VolumeAttachment]
 ) -> Iterator[Action]:
     nodes = set(actual)
-    for pod, volume in sorted(uses, key=lambda use: _age(use.pod)):
+    for pod, volume in sorted(uses, key=lambda use: _pod_age_key(use.pod)):
         node, name = pod.spec.node_name, volume.metadata.name
         if node in actual and (error := actual[node].status.attach_error):
             message = f'AttachVolume.Attach failed for volume "{name}" : {error.message}'
@@ -176,7 +187,7 @@ def _attach(
             continue
         if nodes and not {"ReadWriteMany", "ReadOnlyMany"} & set(volume.spec.access_modes):
             holders = [use.pod for use in uses if use.pod.spec.node_name in nodes]
-            message = f'Multi-Attach error for volume "{name}" Volume is {_held(pod, holders)}'
+            message = f'Multi-Attach error for volume "{name}" Volume is {_multi_attach_detail(pod, holders)}'
             yield warning(POD, pod.metadata, _FAILED, message)
             continue
         nodes.add(node)
@@ -189,11 +200,11 @@ def _attach(
         yield Create(ATTACHMENT, "", body, exists_ok=True)
 
 
-def _age(pod: Pod) -> tuple[str, str]:
+def _pod_age_key(pod: Pod) -> tuple[str, str]:
     return pod.metadata.creation_timestamp or "", pod.metadata.key
 
 
-def _held(pod: Pod, holders: Sequence[Pod]) -> str:
+def _multi_attach_detail(pod: Pod, holders: Sequence[Pod]) -> str:
     """Return the part of a Multi-Attach error that says which pods use the volume.
 
     Pods in other namespaces than that of `pod` are counted, not named.
@@ -207,20 +218,22 @@ def _held(pod: Pod, holders: Sequence[Pod]) -> str:
     return f"already used by {' and '.join(parts)}"
 
 
-def _changed_list(_caches: Caches, old: Node | None, new: Node | None) -> Iterable[str]:
+def _node_keys_on_attach_change(
+    _caches: Caches, old: Node | None, new: Node | None
+) -> Iterable[str]:
     if new is None or (old and old.status.volumes_attached == new.status.volumes_attached):
         return ()
     return (new.metadata.name,)
 
 
-class AttachedVolumes:
+class AttachedVolumesController:
     """Maintains each Node's `status.volumesAttached`, and emits SuccessfulAttachVolume on pods."""
 
     name = "persistentvolume-attachment-status"
     indices = (_BY_NODE, PODS_BY_CLAIM)
     sources = (
         Source(ATTACHMENT, lambda _, old, new: ((new or old).spec.node_name,)),
-        Source(NODE, _changed_list),
+        Source(NODE, _node_keys_on_attach_change),
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -233,8 +246,8 @@ class AttachedVolumes:
             disk: volume
             for each in caches[ATTACHMENT].by_index(_BY_NODE.name, key)
             if each.status.attached and not each.metadata.deleting
-            if (volume := _volume_of(caches, each))
-            for disk in _disks(volume)
+            if (volume := _attachment_volume(caches, each))
+            for disk in _csi_unique_names(volume)
         }
         actual = {each.name for each in node.status.volumes_attached}
         if actual == desired.keys():
@@ -245,6 +258,10 @@ class AttachedVolumes:
         ]
         for disk in sorted(desired.keys() - actual):
             message = f'AttachVolume.Attach succeeded for volume "{desired[disk].metadata.name}" '
-            pods = (pod for pod in _users(caches, desired[disk]) if pod.spec.node_name == key)
+            pods = (
+                pod
+                for pod in _pods_using_volume(caches, desired[disk])
+                if pod.spec.node_name == key
+            )
             actions += (normal(POD, p.metadata, "SuccessfulAttachVolume", message) for p in pods)
         return Result(actions)

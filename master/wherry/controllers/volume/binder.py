@@ -45,9 +45,9 @@ from wherry.control.guarded import normal, patch, patch_status, warning
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
-    claims_of_pod,
-    pods_of,
-    volumes_of,
+    claim_keys_of_pod,
+    pods_using_claim,
+    volumes_bound_to_claim,
 )
 
 REMIND_S: Final = 600.0
@@ -56,21 +56,23 @@ _BY_VOLUME: Final = Index(CLAIM, "volume", lambda claim: (claim.spec.volume_name
 _BETA_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
 
 
-def _naming(caches: Caches, volume: str) -> Sequence[PersistentVolumeClaim]:
+def _claims_naming_volume(caches: Caches, volume: str) -> Sequence[PersistentVolumeClaim]:
     return caches[CLAIM].by_index(_BY_VOLUME.name, volume)
 
 
-def _claims_of_volume(caches: Caches, old: Any, new: Any) -> Iterator[str]:
+def _claim_keys_of_volume(caches: Caches, old: Any, new: Any) -> Iterator[str]:
     volume: PersistentVolume = new or old
     yield from (each.claim_key for each in (old, new) if each and each.claim_key)
-    yield from (claim.metadata.key for claim in _naming(caches, volume.metadata.name))
+    yield from (claim.metadata.key for claim in _claims_naming_volume(caches, volume.metadata.name))
     if is_free(volume):
-        yield from (c.metadata.key for c in _naming(caches, "") if not mismatch(volume, c))
+        yield from (
+            c.metadata.key for c in _claims_naming_volume(caches, "") if not mismatch(volume, c)
+        )
 
 
-def _claims_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _claim_keys_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     name = (new or old).metadata.name
-    return [c.metadata.key for c in _naming(caches, "") if c.class_name in ("", name)]
+    return [c.metadata.key for c in _claims_naming_volume(caches, "") if c.class_name in ("", name)]
 
 
 class ClaimBinder:
@@ -80,9 +82,9 @@ class ClaimBinder:
     indices = (_BY_VOLUME, VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
     sources = (
         Source(CLAIM, own_key),
-        Source(VOLUME, _claims_of_volume),
-        Source(STORAGE_CLASS, _claims_of_class),
-        Source(POD, claims_of_pod, delay_s=5.0),  # only the text of an event depends on pods
+        Source(VOLUME, _claim_keys_of_volume),
+        Source(STORAGE_CLASS, _claim_keys_of_class),
+        Source(POD, claim_keys_of_pod, delay_s=5.0),  # only the text of an event depends on pods
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -92,14 +94,19 @@ class ClaimBinder:
             return NOTHING
         volume = env.caches[VOLUME].get(claim.spec.volume_name)
         if BIND_COMPLETED in claim.metadata.annotations:
-            return Result(_keep_bound(claim, volume))
+            return Result(_sync_bound_claim(claim, volume))
         if claim.metadata.deleting:
             return NOTHING
         named = claim.spec.volume_name
-        return Result(_take(claim, volume) if named else _choose(claim, env.caches), REMIND_S)
+        return Result(
+            _bind_to_named_volume(claim, volume)
+            if named
+            else _bind_or_provision(claim, env.caches),
+            REMIND_S,
+        )
 
 
-def _bind(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action]:
+def _bind_actions(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action]:
     meta, ref = claim.metadata, volume.spec.claim_ref
     if ref is None or ref.uid != meta.uid:
         return [patch(VOLUME, volume.metadata, claim_ref_patch(volume, meta))]
@@ -135,14 +142,16 @@ def _bound_status(claim: PersistentVolumeClaim, volume: PersistentVolume) -> Jso
     return status
 
 
-def _keep_bound(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list[Action]:
+def _sync_bound_claim(
+    claim: PersistentVolumeClaim, volume: PersistentVolume | None
+) -> list[Action]:
     meta = claim.metadata
     if volume is None:
         what = "its" if claim.spec.volume_name else "reference to"
         reason = "ClaimLost"
         message = f"Bound claim has lost {what} PersistentVolume. Data on the volume is lost!"
     elif volume.spec.claim_ref is None or volume.names(meta):
-        return _bind(claim, volume)
+        return _bind_actions(claim, volume)
     else:
         reason = "ClaimMisbound"
         message = "Two claims are bound to the same volume, this one is bound incorrectly"
@@ -152,23 +161,25 @@ def _keep_bound(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -
     return [patch_status(CLAIM, meta, lost), warning(CLAIM, meta, reason, message)]
 
 
-def _take(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list[Action]:
+def _bind_to_named_volume(
+    claim: PersistentVolumeClaim, volume: PersistentVolume | None
+) -> list[Action]:
     """Bind a claim to the volume in its `spec.volumeName`, or emit an Event that says why not."""
     meta, name = claim.metadata, claim.spec.volume_name
     if volume is None:
         return [normal(CLAIM, meta, "FailedBinding", f'persistentvolume "{name}" not found')]
     if volume.names(meta):
-        return _bind(claim, volume)
+        return _bind_actions(claim, volume)
     if volume.spec.claim_ref is not None:
         message = f'volume "{name}" already bound to a different claim.'
         return [warning(CLAIM, meta, "FailedBinding", message)]
     if why := mismatch(volume, claim):
         message = f'Cannot bind to requested volume "{name}": {why}'
         return [warning(CLAIM, meta, "VolumeMismatch", message)]
-    return _bind(claim, volume)
+    return _bind_actions(claim, volume)
 
 
-def _choose(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
+def _bind_or_provision(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
     """Bind an unbound claim to a matching volume, or else request provisioning.
 
     With WaitForFirstConsumer, the choice among free volumes is left to the scheduler.
@@ -176,21 +187,21 @@ def _choose(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
     meta = claim.metadata
     storage_class: StorageClass | None = caches[STORAGE_CLASS].get(claim.class_name)
     waits = storage_class is not None and storage_class.waits_for_consumer
-    free = () if waits else volumes_of(caches, "")
-    if found := candidates(claim, (*volumes_of(caches, meta.key), *free)):
-        return _bind(claim, found[0])
+    free = () if waits else volumes_bound_to_claim(caches, "")
+    if found := candidates(claim, (*volumes_bound_to_claim(caches, meta.key), *free)):
+        return _bind_actions(claim, found[0])
     if claim.wants_default_class and (name := default_class(caches[STORAGE_CLASS].values())):
         return [patch(CLAIM, meta, {"spec": {"storageClassName": name}})]
     if waits and SELECTED_NODE not in meta.annotations:
-        return [normal(CLAIM, meta, *_awaited(claim, caches))]
+        return [normal(CLAIM, meta, *_wait_for_consumer_reason(claim, caches))]
     if not claim.class_name:
         message = "no persistent volumes available for this claim and no storage class is set"
         return [normal(CLAIM, meta, "FailedBinding", message)]
-    return [_provision(claim, storage_class)]
+    return [_request_provisioning(claim, storage_class)]
 
 
-def _awaited(claim: PersistentVolumeClaim, caches: Caches) -> tuple[str, str]:
-    pods = [pod for pod in pods_of(caches, claim.metadata.key) if pod.active]
+def _wait_for_consumer_reason(claim: PersistentVolumeClaim, caches: Caches) -> tuple[str, str]:
+    pods = [pod for pod in pods_using_claim(caches, claim.metadata.key) if pod.active]
     if names := sorted(pod.metadata.name for pod in pods if not pod.spec.node_name):
         which = f"{'pods' if len(names) > 1 else 'pod'} {','.join(names)}"
         return "WaitForPodScheduled", f"waiting for {which} to be scheduled"
@@ -200,7 +211,9 @@ def _awaited(claim: PersistentVolumeClaim, caches: Caches) -> tuple[str, str]:
     return "WaitForFirstConsumer", message
 
 
-def _provision(claim: PersistentVolumeClaim, storage_class: StorageClass | None) -> Action:
+def _request_provisioning(
+    claim: PersistentVolumeClaim, storage_class: StorageClass | None
+) -> Action:
     meta = claim.metadata
     if storage_class is None:
         message = f'storageclass.storage.k8s.io "{claim.class_name}" not found'

@@ -9,7 +9,7 @@ from wherry.control.framework import NOTHING, Caches, Environment, Result, Sourc
 from wherry.control.guarded import normal
 
 
-def _grown(_caches: Caches, old: Claim | None, new: Claim | None) -> Iterable[str]:
+def _grown_claim_keys(_caches: Caches, old: Claim | None, new: Claim | None) -> Iterable[str]:
     if new is None or (old is not None and new.requested_bytes <= old.requested_bytes):
         return ()
     return (new.metadata.key,)
@@ -20,7 +20,7 @@ class ExpansionController:
 
     name = "persistentvolume-expander-controller"
     indices = ()
-    sources = (Source(CLAIM, _grown),)
+    sources = (Source(CLAIM, _grown_claim_keys),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Emit ExternalExpanding if the claim `key` requests more storage than its capacity."""

@@ -16,10 +16,10 @@ from wherry.api.volumes.claim_hold import (
     EXPIRES_S,
     HOLD,
     NEXT,
-    annotated,
+    annotation_patch,
     next_of,
     record_of,
-    switched,
+    volume_move_patch,
 )
 from wherry.control.framework import NOTHING, Caches, Environment, Result, Source, split_key
 from wherry.control.guarded import patch, warning
@@ -27,19 +27,21 @@ from wherry.control.guarded import patch, warning
 NAME: Final = "volume-hold-controller"
 
 
-def _held(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _held_claim_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return {c.metadata.key for c in (old, new) if c is not None and HOLD in c.metadata.annotations}
 
 
-def _announced(_caches: Caches, _old: Any, new: Any) -> Iterable[str]:
+def _switching_volume_keys(_caches: Caches, _old: Any, new: Any) -> Iterable[str]:
     return (new.metadata.name,) if new is not None and NEXT in new.metadata.annotations else ()
 
 
-def _volume_of_held(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return filter(None, [(new or old).spec.volume_name]) if _held(caches, old, new) else ()
+def _volume_keys_of_held_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return (
+        filter(None, [(new or old).spec.volume_name]) if _held_claim_keys(caches, old, new) else ()
+    )
 
 
-class HoldExpiry:
+class HoldExpiryController:
     """Removes a claim's hold annotation, which keeps pods off it, when it is no longer renewed.
 
     A hold expires after `EXPIRES_S` without a change; a new leader starts counting anew.
@@ -47,7 +49,7 @@ class HoldExpiry:
 
     name = NAME
     indices = ()
-    sources = (Source(CLAIM, _held),)
+    sources = (Source(CLAIM, _held_claim_keys),)
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -69,10 +71,10 @@ class HoldExpiry:
             f"The hold for {record.reason} was not renewed for {EXPIRES_S:g} s; pods may start"
         )
         event = warning(CLAIM, meta, "HoldExpired", message)
-        return Result([patch(CLAIM, meta, annotated(HOLD, None)), event])
+        return Result([patch(CLAIM, meta, annotation_patch(HOLD, None)), event])
 
 
-class SwitchCompletion:
+class DirectorySwitchController:
     """Finishes or cancels a volume's interrupted switch to a new directory.
 
     It acts on a PersistentVolume whose annotation announces the switch, once the hold on its claim
@@ -81,7 +83,7 @@ class SwitchCompletion:
 
     name = f"{NAME}-switch"
     indices = ()
-    sources = (Source(VOLUME, _announced), Source(CLAIM, _volume_of_held))
+    sources = (Source(VOLUME, _switching_volume_keys), Source(CLAIM, _volume_keys_of_held_claim))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Finish or cancel the announced directory switch of the volume `key`.
@@ -96,12 +98,12 @@ class SwitchCompletion:
         record = record_of(claim.metadata) if claim is not None else None
         if record is not None and record.id == place.id:
             return Result(again_s=EXPIRES_S)
-        body = annotated(NEXT, None)
+        body = annotation_patch(NEXT, None)
         if place.first not in ("", key) and await env.fetch(VOLUME, place.first):
             raw = await env.fetch_object(VOLUME, place.first, "")
             first = msgspec.convert(raw, PersistentVolume)
             if (its := next_of(first.metadata)) is not None and its.id == place.id:
                 return Result(again_s=1.0)
             if local_path.path_of(first).endswith(f".{place.id}"):
-                body = switched(place)
+                body = volume_move_patch(place)
         return Result([patch(VOLUME, volume.metadata, body)])

@@ -32,9 +32,9 @@ from wherry.control.framework import (
     Delete,
     Environment,
     Index,
+    OutcomeEvents,
     Result,
     Source,
-    Telling,
     controller_reference,
     controller_uid_index,
     own_key,
@@ -42,7 +42,12 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import normal, patch, patch_status, warning
 from wherry.controllers.views import to_dict
-from wherry.controllers.volume.indices import PODS_BY_CLAIM, VOLUMES_BY_CLAIM, pods_of, volumes_of
+from wherry.controllers.volume.indices import (
+    PODS_BY_CLAIM,
+    VOLUMES_BY_CLAIM,
+    pods_using_claim,
+    volumes_bound_to_claim,
+)
 
 RECYCLER_IMAGE: Final = "busybox"
 _RECYCLER_NAMESPACE: Final = "kube-system"
@@ -51,8 +56,10 @@ _RECYCLER_DEADLINE_S: Final = 3600
 _NOT_RECYCLED: Final = "VolumeFailedRecycle"
 
 
-def _volumes_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return [volume.metadata.name for volume in volumes_of(caches, (new or old).metadata.key)]
+def _volume_keys_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return [
+        volume.metadata.name for volume in volumes_bound_to_claim(caches, (new or old).metadata.key)
+    ]
 
 
 class VolumeReclaimer:
@@ -60,7 +67,7 @@ class VolumeReclaimer:
 
     name = "persistentvolume-reclaimer"
     indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM, Index(POD, CONTROLLER_UID, controller_uid_index))
-    sources = (Source(VOLUME, own_key), Source(CLAIM, _volumes_of_claim))
+    sources = (Source(VOLUME, own_key), Source(CLAIM, _volume_keys_of_claim))
 
     def __init__(self, recycler_image: str = RECYCLER_IMAGE) -> None:
         self._image = recycler_image
@@ -70,14 +77,14 @@ class VolumeReclaimer:
         volume: PersistentVolume | None = env.caches[VOLUME].get(key)
         if volume is None or not env.current:
             return NOTHING
-        if withdrawn := _withdrawn_recyclers(volume, env.caches):
+        if withdrawn := _delete_obsolete_recyclers(volume, env.caches):
             return Result(withdrawn, _RECYCLER_POLL_S)
         ref = volume.spec.claim_ref
         if ref is None or not ref.uid:
-            return Result(_enter(volume, "Available"))
+            return Result(_set_phase_actions(volume, "Available"))
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(volume.claim_key)
         if claim is not None and claim.metadata.uid == ref.uid:
-            return _with_claim(volume, claim, env.caches)
+            return _sync_claimed_volume(volume, claim, env.caches)
         abandoned = await is_abandoned(volume, env)
         return _reclaim(volume, env.caches, self._image) if abandoned else Result(again_s=5.0)
 
@@ -100,31 +107,40 @@ async def is_abandoned(volume: PersistentVolume, env: Environment) -> bool:
     return chosen not in ("", meta.name)  # it never changes once it is set
 
 
-def _enter(volume: PersistentVolume, phase: str, message: str | None = None) -> list[Action]:
+def _set_phase_actions(
+    volume: PersistentVolume, phase: str, message: str | None = None
+) -> list[Action]:
     if volume.status.phase == phase:
         return []
     return [patch_status(VOLUME, volume.metadata, {"phase": phase, "message": message})]
 
 
-def _fail(volume: PersistentVolume, reason: str, message: str) -> list[Action]:
-    return [*_enter(volume, "Failed", message), warning(VOLUME, volume.metadata, reason, message)]
+def _mark_failed_actions(volume: PersistentVolume, reason: str, message: str) -> list[Action]:
+    return [
+        *_set_phase_actions(volume, "Failed", message),
+        warning(VOLUME, volume.metadata, reason, message),
+    ]
 
 
-def _with_claim(volume: PersistentVolume, claim: PersistentVolumeClaim, caches: Caches) -> Result:
+def _sync_claimed_volume(
+    volume: PersistentVolume, claim: PersistentVolumeClaim, caches: Caches
+) -> Result:
     meta, chosen = volume.metadata, claim.spec.volume_name
     if not chosen and (why := mismatch(volume, claim)):
         message = f'Cannot bind PersistentVolume "{meta.name}" to the PVC that it names: {why}'
         event = warning(CLAIM, claim.metadata, "VolumeMismatch", message)
-        return Result([*_enter(volume, "Available"), event] if volume.reclaimable else [event])
+        return Result(
+            [*_set_phase_actions(volume, "Available"), event] if volume.reclaimable else [event]
+        )
     if chosen in ("", meta.name):
         return NOTHING
     deletes = volume.spec.persistent_volume_reclaim_policy == "Delete"
     if deletes and PROVISIONED_BY in meta.annotations:  # another volume was ready first
         return _reclaim(volume, caches)
-    return Result([_unbind(volume)])
+    return Result([_unbind_patch(volume)])
 
 
-def _unbind(volume: PersistentVolume) -> Action:
+def _unbind_patch(volume: PersistentVolume) -> Action:
     """Return the patch that unbinds a volume by clearing its `claimRef`.
 
     If a user set the `claimRef`, only the uid is cleared, which keeps the volume reserved for the
@@ -142,7 +158,7 @@ def _unbind(volume: PersistentVolume) -> Action:
 def _reclaim(volume: PersistentVolume, caches: Caches, image: str = RECYCLER_IMAGE) -> Result:
     meta, policy = volume.metadata, volume.spec.persistent_volume_reclaim_policy
     if volume.status.phase not in ("Released", "Failed"):
-        return Result(_enter(volume, "Released"))
+        return Result(_set_phase_actions(volume, "Released"))
     if volume.status.phase == "Failed" or meta.deleting:
         return NOTHING
     if policy == "Recycle":
@@ -150,29 +166,35 @@ def _reclaim(volume: PersistentVolume, caches: Caches, image: str = RECYCLER_IMA
     if policy == "Delete" and volume.spec.csi is None and PROVISIONED_BY not in meta.annotations:
         what = f'error getting deleter volume plugin for volume "{meta.name}"'
         message = f"{what}: no deletable volume plugin matched"
-        return Result(_fail(volume, "VolumeFailedDelete", message))
+        return Result(_mark_failed_actions(volume, "VolumeFailedDelete", message))
     return NOTHING
 
 
 def _recycle(volume: PersistentVolume, caches: Caches, image: str) -> list[Action]:
     meta, spec = volume.metadata, volume.spec
     if not (spec.host_path or spec.nfs):
-        return _fail(volume, _NOT_RECYCLED, "No recycler plugin found for the volume!")
-    pods = pods_of(caches, volume.claim_key)
+        return _mark_failed_actions(
+            volume, _NOT_RECYCLED, "No recycler plugin found for the volume!"
+        )
+    pods = pods_using_claim(caches, volume.claim_key)
     users = sorted(pod.metadata.key for pod in pods if pod.spec.node_name and not pod.finished)
     if users and caches[CLAIM].get(volume.claim_key) is None:  # else they use that claim's volume
         return [normal(VOLUME, meta, _NOT_RECYCLED, f"Volume is used by pods: {','.join(users)}")]
     name = _recycler_name(volume)
     pod: Pod | None = caches[POD].get(f"{_RECYCLER_NAMESPACE}/{name}")
     if pod is None:
-        told = Telling(reference(VOLUME, meta), failure=(_NOT_RECYCLED, "Recycle failed: {error}"))
-        body = _recycler(name, volume, image)
+        told = OutcomeEvents(
+            reference(VOLUME, meta), failure=(_NOT_RECYCLED, "Recycle failed: {error}")
+        )
+        body = _build_recycler_pod(name, volume, image)
         return [Create(POD, _RECYCLER_NAMESPACE, body, exists_ok=True, telling=told)]
     if pod.status.phase == "Failed":
-        return _fail(volume, _NOT_RECYCLED, f"Recycle failed: see pod {pod.metadata.key}")
+        return _mark_failed_actions(
+            volume, _NOT_RECYCLED, f"Recycle failed: see pod {pod.metadata.key}"
+        )
     done: list[Action] = [
         Delete(POD, _RECYCLER_NAMESPACE, name, pod.metadata.uid),
-        _unbind(volume),
+        _unbind_patch(volume),
         normal(VOLUME, meta, "VolumeRecycled", "Volume recycled"),
     ]
     return done if pod.finished else []
@@ -184,7 +206,7 @@ def _recycler_name(volume: PersistentVolume) -> str:
     return f"recycler-for-{volume.metadata.name[:200].rstrip('.')}-{ref.uid if ref else ''}"
 
 
-def _withdrawn_recyclers(volume: PersistentVolume, caches: Caches) -> list[Action]:
+def _delete_obsolete_recyclers(volume: PersistentVolume, caches: Caches) -> list[Action]:
     """Return deletions of the volume's recycler pods whose policy or claim no longer applies.
 
     Such a pod could otherwise start late and wipe the volume's new data.
@@ -200,7 +222,7 @@ def _withdrawn_recyclers(volume: PersistentVolume, caches: Caches) -> list[Actio
     ]
 
 
-def _recycler(name: str, volume: PersistentVolume, image: str) -> Json:
+def _build_recycler_pod(name: str, volume: PersistentVolume, image: str) -> Json:
     spec = volume.spec
     container = {
         "name": "pv-recycler",

@@ -38,14 +38,14 @@ def ready_since(pod: Pod) -> float | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class RollingUpdateBounds:
     """A rolling update's `maxSurge` and `maxUnavailable`, resolved to pod counts."""
 
     max_surge: int
     max_unavailable: int
 
 
-def resolve(value: int | str, total: int, *, up: bool) -> int:
+def resolve_int_or_percent(value: int | str, total: int, *, up: bool) -> int:
     """Return `value` as a pod count; a percentage is of `total`, rounded up if `up`, else down."""
     if isinstance(value, int):
         return value

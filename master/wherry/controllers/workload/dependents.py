@@ -17,7 +17,7 @@ from wherry.control.framework import (
     orphan_index,
 )
 from wherry.controllers.views import ControllerRevision, DaemonSet, StatefulSet
-from wherry.controllers.workload.ownership import claim, still_there
+from wherry.controllers.workload.ownership import adopt_and_release, owner_still_exists
 
 INDICES: Final = tuple(
     Index(kind, name, keys_of)
@@ -51,12 +51,12 @@ async def dependents_of(
         if dependent is POD:
             orphans = filter(adoptable, orphans)
         candidates = [*cache.by_index(CONTROLLER_UID, owner.metadata.uid), *orphans]
-        mine, actions = claim(kind, owner.metadata, selector, dependent, candidates)
+        mine, actions = adopt_and_release(kind, owner.metadata, selector, dependent, candidates)
         found.append(mine)
         claims += actions
     if not claims:
         pods, revisions = found
         return pods, revisions
-    if env.current and await still_there(kind, owner.metadata, env):
+    if env.current and await owner_still_exists(kind, owner.metadata, env):
         return Result(claims)  # count again when the cache shows them
     return NOTHING

@@ -21,7 +21,7 @@ from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Patch, controller_reference
 from wherry.control.guarded import delete
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.template import of_template, template_hash
+from wherry.controllers.workload.template import find_matching_template, template_hash
 
 POD_REVISION: Final = "controller-revision-hash"
 """The pod label that names the revision from which the pod was made."""
@@ -30,7 +30,7 @@ _NOT_COPIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class RevisionHistory:
     """The ControllerRevisions of one DaemonSet or StatefulSet, split by template.
 
     Attributes:
@@ -44,24 +44,26 @@ class History:
     old: Sequence[ControllerRevision]
 
     @property
-    def next_number(self) -> int:
+    def next_revision_number(self) -> int:
         """Return the highest number among the old revisions, plus one."""
         return max((r.revision for r in self.old), default=0) + 1
 
 
-def read(template: Mapping[str, Any], revisions: Sequence[ControllerRevision]) -> History:
+def split_revisions(
+    template: Mapping[str, Any], revisions: Sequence[ControllerRevision]
+) -> RevisionHistory:
     """Split `revisions` into those that hold the pod `template` and the older ones."""
-    ordered = sorted(revisions, key=_by_number)
-    same, _ = of_template(template, ordered, template_of)
-    return History(same[-1] if same else None, same, [r for r in ordered if r not in same])
+    ordered = sorted(revisions, key=_revision_sort_key)
+    same, _ = find_matching_template(template, ordered, revision_template)
+    return RevisionHistory(same[-1] if same else None, same, [r for r in ordered if r not in same])
 
 
-def _by_number(revision: ControllerRevision) -> tuple[int, str, str]:
+def _revision_sort_key(revision: ControllerRevision) -> tuple[int, str, str]:
     meta = revision.metadata
     return revision.revision, meta.creation_timestamp or "", meta.name
 
 
-def template_of(revision: ControllerRevision) -> Json:
+def revision_template(revision: ControllerRevision) -> Json:
     """Return the pod template that a revision holds."""
     template: Json = (revision.data.get("spec") or {}).get("template") or {}
     return {key: value for key, value in template.items() if key != "$patch"}
@@ -72,11 +74,11 @@ def revision_name(owner: ObjectMeta, template: Mapping[str, Any], collision_coun
     return f"{owner.name[:_LONGEST_PREFIX]}-{template_hash(template, collision_count)}"
 
 
-def record(
+def ensure_current_revision(
     kind: Kind,
     owner: ObjectMeta,
     template: Mapping[str, Any],
-    history: History,
+    history: RevisionHistory,
     *,
     hash_label: str,
     collision_count: int,
@@ -87,20 +89,20 @@ def record(
         kind: Kind of the owner.
         owner: Its metadata.
         template: Its pod template.
-        history: `read` of the same template.
+        history: `split_revisions` of the same template.
         hash_label: The label under which revisions of this kind carry their hash.
         collision_count: From the owner's status.
     """
     current = history.current
     if current is not None:
-        if current.revision >= history.next_number:
+        if current.revision >= history.next_revision_number:
             return None
         meta = current.metadata
         return Patch(
             CONTROLLER_REVISION,
             meta.namespace,
             meta.name,
-            {"revision": history.next_number},
+            {"revision": history.next_revision_number},
             uid=meta.uid,
             revision=meta.resource_version,
         )
@@ -118,12 +120,14 @@ def record(
             "ownerReferences": [controller_reference(kind, owner)],
         },
         "data": orjson.loads(orjson.dumps(patch, option=orjson.OPT_SORT_KEYS)),
-        "revision": history.next_number,
+        "revision": history.next_revision_number,
     }
     return Create(CONTROLLER_REVISION, owner.namespace, body)
 
 
-def surplus(history: History, in_use: Collection[str], limit: int) -> list[Action]:
+def prune_old_revisions(
+    history: RevisionHistory, in_use: Collection[str], limit: int
+) -> list[Action]:
     """Return deletions of the oldest unused ControllerRevisions beyond `revisionHistoryLimit`.
 
     Args:

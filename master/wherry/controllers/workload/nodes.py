@@ -17,7 +17,7 @@ def node_name_index(pod: Pod) -> Sequence[str]:
     return (pod.spec.node_name,) if pod.spec.node_name else ()
 
 
-def node_ready(node: Node) -> bool:
+def is_node_ready(node: Node) -> bool:
     """Tell whether the node's Ready condition is True."""
     ready = find(node.status.conditions, "Ready")
     return ready is not None and ready.status == "True"

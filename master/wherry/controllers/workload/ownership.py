@@ -25,7 +25,7 @@ from wherry.control.framework import (
 from wherry.controllers.views import to_dict
 
 
-def claim(
+def adopt_and_release(
     owner_kind: Kind,
     owner: ObjectMeta,
     selector: LabelSelector,
@@ -58,13 +58,13 @@ def claim(
             if matches or owner.deleting:
                 mine.append(obj)
             else:
-                actions.append(_release(kind, meta, owner))
+                actions.append(_release_patch(kind, meta, owner))
         elif matches and not owner.deleting and not meta.deleting:
-            actions.append(_adopt(kind, meta, owner_kind, owner))
+            actions.append(_adopt_patch(kind, meta, owner_kind, owner))
     return mine, actions
 
 
-def claimant_keys(kind: Kind) -> Keys:
+def owner_or_adopter_keys(kind: Kind) -> Keys:
     """Return a key function that queues an object's controller of `kind`.
 
     For an object without a controller, it queues every `kind` whose selector could adopt it.
@@ -84,18 +84,18 @@ def claimant_keys(kind: Kind) -> Keys:
     return keys
 
 
-def _adopt(kind: Kind, meta: ObjectMeta, owner_kind: Kind, owner: ObjectMeta) -> Patch:
+def _adopt_patch(kind: Kind, meta: ObjectMeta, owner_kind: Kind, owner: ObjectMeta) -> Patch:
     kept = [to_dict(ref) for ref in meta.owner_references if ref.uid != owner.uid]
-    return set_owners(kind, meta, [*kept, controller_reference(owner_kind, owner)])
+    return set_owners_patch(kind, meta, [*kept, controller_reference(owner_kind, owner)])
 
 
-def _release(kind: Kind, meta: ObjectMeta, owner: ObjectMeta) -> Patch:
-    return set_owners(
+def _release_patch(kind: Kind, meta: ObjectMeta, owner: ObjectMeta) -> Patch:
+    return set_owners_patch(
         kind, meta, [to_dict(ref) for ref in meta.owner_references if ref.uid != owner.uid]
     )
 
 
-def set_owners(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Patch:
+def set_owners_patch(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Patch:
     """Return the patch that replaces an object's ownerReferences, at its resourceVersion."""
     return Patch(
         kind,
@@ -107,13 +107,13 @@ def set_owners(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Pa
     )
 
 
-def without_owners(kind: Kind, meta: ObjectMeta, uids: frozenset[str]) -> Patch:
+def remove_owners_patch(kind: Kind, meta: ObjectMeta, uids: frozenset[str]) -> Patch:
     """Return the patch that removes an object's ownerReferences to `uids`."""
     kept = [to_dict(ref) for ref in meta.owner_references if ref.uid not in uids]
-    return set_owners(kind, meta, kept)
+    return set_owners_patch(kind, meta, kept)
 
 
-async def still_there(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:
+async def owner_still_exists(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:
     """Ask the server, not the cache, whether the owner exists; only then may it adopt pods.
 
     The cache of one kind may lag behind another's: pods that were orphaned on purpose

@@ -19,7 +19,9 @@ TARGET: Final = "DisruptionTarget"
 STALE_S: Final = 120.0
 
 
-def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = False) -> Patch:
+def disruption_target_patch(
+    pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = False
+) -> Patch:
     """Return the patch that sets a pod's DisruptionTarget condition.
 
     Args:
@@ -32,10 +34,10 @@ def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = Fa
     old = find(conditions, TARGET)
     if why is not None and (old is None or old.status != "True"):
         conditions = with_condition(conditions, condition(TARGET, "True", *why, now))
-    return _patch(pod, conditions, failed=failed)
+    return _conditions_patch(pod, conditions, failed=failed)
 
 
-def _patch(pod: Pod, conditions: Sequence[Condition], *, failed: bool = False) -> Patch:
+def _conditions_patch(pod: Pod, conditions: Sequence[Condition], *, failed: bool = False) -> Patch:
     plain = [
         {k: v for k, v in to_dict(c).items() if v and k != "lastUpdateTime"} for c in conditions
     ]
@@ -56,16 +58,16 @@ def _patch(pod: Pod, conditions: Sequence[Condition], *, failed: bool = False) -
 
 def reconcile(pod: Pod, now: float) -> Result:
     """Reset a pod's DisruptionTarget condition if no deletion has followed within 2 minutes."""
-    due = _stale_at(pod)
+    due = _condition_expiry_time(pod)
     if due is None:
         return Result()
     if due > now:
         return Result(again_s=due - now)
     reset = condition(TARGET, "False", "", "", now)
-    return Result([_patch(pod, with_condition(pod.status.conditions, reset))])
+    return Result([_conditions_patch(pod, with_condition(pod.status.conditions, reset))])
 
 
-def _stale_at(pod: Pod) -> float | None:
+def _condition_expiry_time(pod: Pod) -> float | None:
     """Return the epoch time at which the pod's DisruptionTarget condition is stale, or None.
 
     A condition set by the node's agent never is, because the agent ends pods without deleting them.
@@ -77,15 +79,15 @@ def _stale_at(pod: Pod) -> float | None:
     return None
 
 
-def _marked_keys(_caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str]:
-    return () if new is None or _stale_at(new) is None else (new.metadata.key,)
+def _disruption_target_keys(_caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str]:
+    return () if new is None or _condition_expiry_time(new) is None else (new.metadata.key,)
 
 
 class StaleDisruptionController:
     """Resets the DisruptionTarget condition of pods that were not deleted after all."""
 
     name = "stale-pod-disruption-controller"
-    sources = (Source(POD, _marked_keys),)
+    sources = (Source(POD, _disruption_target_keys),)
     indices: tuple[Index, ...] = ()
 
     async def reconcile(self, key: str, env: Environment) -> Result:

@@ -14,7 +14,7 @@ from wherry.controllers.workload.availability import ready_since
 DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
 
 
-def cost_of_deletion(pod: Pod, now: float, related: Mapping[str, int]) -> tuple[Any, ...]:
+def scale_down_sort_key(pod: Pod, now: float, related: Mapping[str, int]) -> tuple[Any, ...]:
     """Return a sort key that puts the pod to delete first in a scale-down at the front.
 
     The criteria, in order: not scheduled; pending, unknown, running; not ready; a lower

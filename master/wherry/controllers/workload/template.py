@@ -10,7 +10,7 @@ from wherry.api import Json
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import controller_reference
-from wherry.kinds.schema.problem import Report
+from wherry.kinds.schema.problem import TypeCheckReport
 
 T = TypeVar("T")
 _TEMPLATE: Final = "io.k8s.api.core.v1.PodTemplateSpec"
@@ -66,9 +66,9 @@ def template_meta(template: Mapping[str, Any]) -> Mapping[str, Any]:
     return template.get("metadata") or {}
 
 
-def normalized(template: Mapping[str, Any]) -> Json:
+def normalize_template(template: Mapping[str, Any]) -> Json:
     """Return a pod template in comparable form: no hash label, nulls or empty defaults."""
-    copy: Json = _strip(template)
+    copy: Json = _strip_empty_values(template)
     labels = copy.get("metadata", {}).get("labels", {})
     if HASH_LABEL in labels:
         copy["metadata"] = {
@@ -78,7 +78,7 @@ def normalized(template: Mapping[str, Any]) -> Json:
     return copy
 
 
-def of_template(
+def find_matching_template(
     template: Mapping[str, Any], among: Iterable[T], template_of: Callable[[T], Mapping[str, Any]]
 ) -> tuple[list[T], bool]:
     """Return the items of `among` that hold the pod `template`, and whether they match exactly.
@@ -87,32 +87,36 @@ def of_template(
     `value: ""`, and made a revision for each spelling. Exact matches win, so the current revision
     stays current; without one, templates that differ only in zero values match.
     """
-    wanted = normalized(template)
-    forms = [(each, normalized(template_of(each))) for each in among]
+    wanted = normalize_template(template)
+    forms = [(each, normalize_template(template_of(each))) for each in among]
     if same := [each for each, form in forms if form == wanted]:
         return same, True
-    wanted = _as_stored(wanted) if forms else wanted
-    return [each for each, form in forms if _as_stored(form) == wanted], False
+    wanted = _normalize_by_schema(wanted) if forms else wanted
+    return [each for each, form in forms if _normalize_by_schema(form) == wanted], False
 
 
-def _as_stored(template: Json) -> Json:
+def _normalize_by_schema(template: Json) -> Json:
     from wherry.kinds.catalogue import get_schema  # slow, and `kubectl why` seldom gets here
 
-    stored: Json = get_schema().named(_TEMPLATE)(template, None, Report())
+    stored: Json = get_schema().check_for_definition(_TEMPLATE)(template, None, TypeCheckReport())
     return stored
 
 
-def _strip(value: Any) -> Any:
+def _strip_empty_values(value: Any) -> Any:
     if isinstance(value, Mapping):
-        stripped = {k: _strip(v) for k, v in value.items() if v is not None and v != []}
+        stripped = {
+            k: _strip_empty_values(v) for k, v in value.items() if v is not None and v != []
+        }
         return {k: v for k, v in stripped.items() if v != {} or k not in _EMPTY_MEANS_ABSENT}
     if isinstance(value, list):
-        return [_strip(v) for v in value]
+        return [_strip_empty_values(v) for v in value]
     return value
 
 
 def template_hash(template: Mapping[str, Any], collision_count: int = 0) -> str:
     """Return the pod-template-hash: the same for equal templates, at most 10 characters."""
-    text = msgspec.json.encode([normalized(template), collision_count], order="deterministic")
+    text = msgspec.json.encode(
+        [normalize_template(template), collision_count], order="deterministic"
+    )
     number = int.from_bytes(hashlib.sha256(text).digest()[:4], "big")
     return "".join(_ALPHABET[ord(c) % len(_ALPHABET)] for c in str(number))

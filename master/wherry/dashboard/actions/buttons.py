@@ -28,13 +28,13 @@ from wherry.api.kinds import (
 )
 from wherry.api.selectors import format_selector
 from wherry.dashboard.actions import plans, writes
-from wherry.dashboard.actions.merge import difference
-from wherry.dashboard.actions.plans import Drained
-from wherry.dashboard.actions.prompt import prompt
-from wherry.dashboard.controls import choice, entry, labelled, tick
-from wherry.dashboard.extension import Action, Subject
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, diff, table, text, toast
+from wherry.dashboard.actions.merge import yaml_diff_lines
+from wherry.dashboard.actions.plans import DrainDecision
+from wherry.dashboard.actions.prompt import confirmation_dialog
+from wherry.dashboard.controls import checkbox, dropdown, labelled_input, text_input
+from wherry.dashboard.extension import ObjectAction, ShownObject
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, diff_view, table, text, toast
 
 _SCALED: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
 _ROLLED: Final = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET)
@@ -51,110 +51,122 @@ _FLAGS: Final = {
 }
 
 
-def _named(subject: Subject) -> str:
+def _kind_and_name(subject: ShownObject) -> str:
     return f"{subject.kind.kind} {subject.name}"
 
 
-async def _scale(session: Session, subject: Subject) -> None:
+async def _scale_dialog(session: ViewSession, subject: ShownObject) -> None:
     obj = subject.obj
     before = str(obj["spec"].get("replicas", 1))
-    with prompt(session, f"Scale {_named(subject)}", "Scale") as asking:
+    with confirmation_dialog(session, f"Scale {_kind_and_name(subject)}", "Scale") as asking:
 
-        def plan() -> plans.Plan:
-            return plans.scale(subject.kind, obj, replicas.value or "")
+        def build_request() -> plans.ActionRequest:
+            return plans.scale_request(subject.kind, obj, replicas.value or "")
 
-        with labelled("Replicas", f"Now {before}. With 0, every pod is deleted."):
-            replicas = entry("Replicas", before, lambda _: asking.preview(plan))
+        with labelled_input("Replicas", f"Now {before}. With 0, every pod is deleted."):
+            replicas = text_input(
+                "Replicas", before, lambda _: asking.preview_request(build_request)
+            )
         replicas.props("autofocus inputmode=numeric").on("keydown.enter", asking.confirm, [])
-        await asking.perform(plan, f"{_named(subject)} is scaled.")
+        await asking.send_when_confirmed(build_request, f"{_kind_and_name(subject)} is scaled.")
 
 
-async def _restart(session: Session, subject: Subject) -> None:
+async def _restart_dialog(session: ViewSession, subject: ShownObject) -> None:
     obj = subject.obj
-    with prompt(session, f"Restart {_named(subject)}?", "Restart") as asking:
+    with confirmation_dialog(session, f"Restart {_kind_and_name(subject)}?", "Restart") as asking:
         text("Every pod is replaced by a new one, as in an update.", "w-muted")
-        await asking.perform(
-            lambda: plans.restart(subject.kind, obj, session.now),
-            f"{_named(subject)} is restarting.",
+        await asking.send_when_confirmed(
+            lambda: plans.restart_request(subject.kind, obj, session.now),
+            f"{_kind_and_name(subject)} is restarting.",
         )
 
 
-async def _roll_back(session: Session, subject: Subject) -> None:
+async def _rollback_dialog(session: ViewSession, subject: ShownObject) -> None:
     obj = subject.obj
     holders = REPLICA_SET if subject.kind == DEPLOYMENT else CONTROLLER_REVISION
     labels = format_selector(obj["spec"]["selector"])
-    known = plans.revisions(obj, await session.list(holders, subject.namespace, labels=labels))
+    known = plans.rollout_revisions(
+        obj, await session.list(holders, subject.namespace, labels=labels)
+    )
     earlier = {str(each.number): each for each in known[1:]}
     if not earlier:
-        toast(f"{_named(subject)} has no earlier revision.", "waiting")
+        toast(f"{_kind_and_name(subject)} has no earlier revision.", "waiting")
         return
-    with prompt(session, f"Roll back {_named(subject)}?", "Roll back") as asking:
+    with confirmation_dialog(
+        session, f"Roll back {_kind_and_name(subject)}?", "Roll back"
+    ) as asking:
 
-        def plan() -> plans.Plan:
-            return plans.roll_back(subject.kind, obj, earlier[str(chosen.value)])
+        def build_request() -> plans.ActionRequest:
+            return plans.rollback_request(subject.kind, obj, earlier[str(chosen.value)])
 
-        def show(number: str) -> None:
+        def show_revision_diff(number: str) -> None:
             with changes.clear():
-                diff(difference(*map(plans.template_of, (known[0], earlier[number]))))
-            asking.preview(plan)
+                diff_view(
+                    yaml_diff_lines(*map(plans.revision_template, (known[0], earlier[number])))
+                )
+            asking.preview_request(build_request)
 
         titles = {
             number: " · ".join(filter(None, (f"Revision {number}", each.images, each.cause)))
             for number, each in earlier.items()
         }
-        with labelled(f"From revision {known[0].number} to"):
-            chosen = choice("Revision", titles, "", show)
+        with labelled_input(f"From revision {known[0].number} to"):
+            chosen = dropdown("Revision", titles, "", show_revision_diff)
         changes = box("w-framed")
-        show(str(chosen.value))
-        await asking.perform(plan, f"{_named(subject)} is rolling back.")
-
-
-async def _run_now(session: Session, subject: Subject) -> None:
-    plan = plans.run_now(subject.obj, session.now)
-    with prompt(session, f"Run {_named(subject)} now?", "Run now") as asking:
-        text("A Job starts at once, whatever the schedule and concurrencyPolicy say.", "w-muted")
-        name = plan.body["metadata"]["name"]
-        if await asking.perform(lambda: plan, f"Job {name} is created."):
-            session.go(session.url_of(JOB, name, subject.namespace))
-
-
-async def _cordon(session: Session, subject: Subject, *, closed: bool) -> None:
-    obj, verb = subject.obj, "Cordon" if closed else "Uncordon"
-    with prompt(session, f"{verb} {_named(subject)}?", verb) as asking:
-        effect = "no new pods; running pods are not affected" if closed else "new pods again"
-        text(f"The scheduler gives the node {effect}.", "w-muted")
-        await asking.perform(
-            lambda: plans.cordon(NODE, obj, closed=closed),
-            f"{_named(subject)} is {verb.lower()}ed.",
+        show_revision_diff(str(chosen.value))
+        await asking.send_when_confirmed(
+            build_request, f"{_kind_and_name(subject)} is rolling back."
         )
 
 
-async def _drain(session: Session, subject: Subject) -> None:
-    node, pods = subject.obj, await writes.pods_on(session.api, subject.name)
+async def _run_now_dialog(session: ViewSession, subject: ShownObject) -> None:
+    plan = plans.run_now_request(subject.obj, session.now)
+    with confirmation_dialog(session, f"Run {_kind_and_name(subject)} now?", "Run now") as asking:
+        text("A Job starts at once, whatever the schedule and concurrencyPolicy say.", "w-muted")
+        name = plan.body["metadata"]["name"]
+        if await asking.send_when_confirmed(lambda: plan, f"Job {name} is created."):
+            session.navigate(session.object_url(JOB, name, subject.namespace))
+
+
+async def _cordon_dialog(session: ViewSession, subject: ShownObject, *, closed: bool) -> None:
+    obj, verb = subject.obj, "Cordon" if closed else "Uncordon"
+    with confirmation_dialog(session, f"{verb} {_kind_and_name(subject)}?", verb) as asking:
+        effect = "no new pods; running pods are not affected" if closed else "new pods again"
+        text(f"The scheduler gives the node {effect}.", "w-muted")
+        await asking.send_when_confirmed(
+            lambda: plans.cordon_request(NODE, obj, closed=closed),
+            f"{_kind_and_name(subject)} is {verb.lower()}ed.",
+        )
+
+
+async def _drain_dialog(session: ViewSession, subject: ShownObject) -> None:
+    node, pods = subject.obj, await writes.list_pods_to_drain(session.api, subject.name)
     flags: set[str] = set()
     needed = [flag for flag in _FLAGS if any(flag in each.needs for each in pods)]
-    with prompt(session, f"Drain {_named(subject)}?", "Drain", danger=True) as asking:
+    with confirmation_dialog(
+        session, f"Drain {_kind_and_name(subject)}?", "Drain", danger=True
+    ) as asking:
 
-        def arguments() -> tuple[str, ...]:
+        def kubectl_arguments() -> tuple[str, ...]:
             return "drain", subject.name, "--ignore-daemonsets", *sorted(flags)
 
-        def offer(flag: str, on: bool) -> None:  # noqa: FBT001
+        def toggle_flag(flag: str, on: bool) -> None:  # noqa: FBT001
             (flags.add if on else flags.discard)(flag)
-            asking.offer(arguments(), enabled=flags >= set(needed))
+            asking.show_kubectl_command(kubectl_arguments(), enabled=flags >= set(needed))
 
         text("The node is cordoned, and its pods are evicted as their budgets allow.", "w-muted")
-        tell = _drain_table(pods)
+        tell = _draw_drain_table(pods)
         for flag in needed:
-            tick(_FLAGS[flag], partial(offer, flag))
-        offer("", on=False)
+            checkbox(_FLAGS[flag], partial(toggle_flag, flag))
+        toggle_flag("", on=False)
 
         async def drain_when_confirmed() -> None:
-            while await asking.confirmed():
-                asking.offer(arguments())
+            while await asking.wait_for_confirmation():
+                asking.show_kubectl_command(kubectl_arguments())
                 try:
-                    await writes.drain(session.api, NODE, node, sorted(flags), tell)
+                    await writes.drain_node(session.api, NODE, node, sorted(flags), tell)
                 except WherryError as error:
-                    asking.refuse(error)
+                    asking.show_error(error)
                 except asyncio.CancelledError:
                     toast(f"The drain is stopped. Node {subject.name} stays cordoned.", "waiting")
                     raise
@@ -168,16 +180,16 @@ async def _drain(session: Session, subject: Subject) -> None:
         await asyncio.wait([draining])
 
 
-def _drain_table(pods: list[Drained]) -> Callable[[Json, str], None]:
+def _draw_drain_table(pods: list[DrainDecision]) -> Callable[[Json, str], None]:
     """Draw the drain dialog's table of pods; return a function that sets a pod's status text."""
     cells: dict[str, TextElement] = {}
 
-    def cell(each: Drained) -> None:
+    def status_cell(each: DrainDecision) -> None:
         fate = f"stays: {each.stays}" if each.stays else "will be evicted"
         fate += f", with {' and '.join(each.needs)}" if each.needs else ""
         cells[each.pod["metadata"]["uid"]] = text(fate, "w-muted")
 
-    def tell(pod: Json, news: str) -> None:
+    def set_pod_status(pod: Json, news: str) -> None:
         if shown := cells.get(pod["metadata"]["uid"]):
             shown.text = news
             shown.classes(replace="w-fine" if news == "evicted" else "w-waiting")
@@ -185,64 +197,80 @@ def _drain_table(pods: list[Drained]) -> Callable[[Json, str], None]:
     if pods:
         with box("w-framed"):
             names = ["{namespace}/{name}".format_map(each.pod["metadata"]) for each in pods]
-            table(("Pod", "Drain"), zip(names, (partial(cell, each) for each in pods), strict=True))
-    return tell
+            table(
+                ("Pod", "Drain"),
+                zip(names, (partial(status_cell, each) for each in pods), strict=True),
+            )
+    return set_pod_status
 
 
-async def _may_drain(session: Session, subject: Subject) -> bool:
+async def _may_drain(session: ViewSession, subject: ShownObject) -> bool:
     return (
-        await session.may("patch", NODE, name=subject.name)
-        and await session.may("list", POD)
-        and await session.may("create", POD, subresource="eviction")
+        await session.is_allowed("patch", NODE, name=subject.name)
+        and await session.is_allowed("list", POD)
+        and await session.is_allowed("create", POD, subresource="eviction")
     )
 
 
-async def _delete(session: Session, subject: Subject) -> None:
+async def _delete_dialog(session: ViewSession, subject: ShownObject) -> None:
     obj, kind = subject.obj, subject.kind
-    with prompt(session, f"Delete {_named(subject)}?", "Delete", danger=True) as asking:
+    with confirmation_dialog(
+        session, f"Delete {_kind_and_name(subject)}?", "Delete", danger=True
+    ) as asking:
         orphan: ui.checkbox | None = None
 
-        def plan() -> plans.Plan:
-            return plans.delete(kind, obj, orphan=orphan is not None and bool(orphan.value))
+        def build_request() -> plans.ActionRequest:
+            return plans.delete_request(kind, obj, orphan=orphan is not None and bool(orphan.value))
 
         where = f"It is in the namespace {subject.namespace}. " if kind.namespaced else ""
         lost = _LOST.get(kind, "What it owns is deleted with it.")
         text(f"{where}{lost} This cannot be undone.", "w-muted")
         if kind in (*_SCALED, DAEMON_SET):
-            orphan = tick("Keep its pods", lambda _: asking.preview(plan))
-        if await asking.perform(plan, f"{_named(subject)} is being deleted."):
-            session.go(session.url_of(kind))
+            orphan = checkbox("Keep its pods", lambda _: asking.preview_request(build_request))
+        if await asking.send_when_confirmed(
+            build_request, f"{_kind_and_name(subject)} is being deleted."
+        ):
+            session.navigate(session.object_url(kind))
 
 
-def _is_cordoned(subject: Subject) -> bool:
+def _is_cordoned(subject: ShownObject) -> bool:
     return bool(subject.obj.get("spec", {}).get("unschedulable"))
 
 
 BUTTONS: Final = (
-    Action("Scale", "unfold_more", _scale, lambda s: s.kind in _SCALED, subresource="scale"),
-    Action("Restart", "restart_alt", _restart, lambda s: s.kind in _ROLLED),
-    Action("Roll back", "undo", _roll_back, lambda s: s.kind in _ROLLED),
-    Action(
+    ObjectAction(
+        "Scale", "unfold_more", _scale_dialog, lambda s: s.kind in _SCALED, subresource="scale"
+    ),
+    ObjectAction("Restart", "restart_alt", _restart_dialog, lambda s: s.kind in _ROLLED),
+    ObjectAction("Roll back", "undo", _rollback_dialog, lambda s: s.kind in _ROLLED),
+    ObjectAction(
         "Run now",
         "play_arrow",
-        _run_now,
+        _run_now_dialog,
         lambda s: s.kind == CRON_JOB,
-        allowed=lambda session, subject: session.may("create", JOB, subject.namespace),
+        allowed=lambda session, subject: session.is_allowed("create", JOB, subject.namespace),
     ),
-    Action(
+    ObjectAction(
         "Cordon",
         "block",
-        partial(_cordon, closed=True),
+        partial(_cordon_dialog, closed=True),
         lambda s: s.kind == NODE and not _is_cordoned(s),
     ),
-    Action(
+    ObjectAction(
         "Uncordon",
         "play_circle",
-        partial(_cordon, closed=False),
+        partial(_cordon_dialog, closed=False),
         lambda s: s.kind == NODE and _is_cordoned(s),
     ),
-    Action("Drain", "logout", _drain, lambda s: s.kind == NODE, danger=True, allowed=_may_drain),
-    Action(
-        "Delete", "delete", _delete, lambda s: "uid" in s.obj["metadata"], "delete", danger=True
+    ObjectAction(
+        "Drain", "logout", _drain_dialog, lambda s: s.kind == NODE, danger=True, allowed=_may_drain
+    ),
+    ObjectAction(
+        "Delete",
+        "delete",
+        _delete_dialog,
+        lambda s: "uid" in s.obj["metadata"],
+        "delete",
+        danger=True,
     ),
 )

@@ -6,81 +6,93 @@ from typing import Final
 
 from wherry.api.kinds import SECRET
 from wherry.dashboard.actions import plans, writes
-from wherry.dashboard.actions.merge import as_text, editable
-from wherry.dashboard.actions.review import Review
-from wherry.dashboard.actions.writes import Outcome
+from wherry.dashboard.actions.merge import to_editor_yaml, without_server_fields
+from wherry.dashboard.actions.review import DryRunReview
+from wherry.dashboard.actions.writes import ObjectWriteResult
 from wherry.dashboard.controls import yaml_editor
 from wherry.dashboard.drafts import Draft
-from wherry.dashboard.extension import Subject, Tab
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, button, card, command, state, text, toast
+from wherry.dashboard.extension import ObjectTab, ShownObject
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, button, card, copyable_command, placeholder, text, toast
 
 
-async def _open(session: Session, subject: Subject) -> None:
+async def _show_edit_tab(session: ViewSession, subject: ShownObject) -> None:
     if subject.kind == SECRET:
         clicked = asyncio.Event()
-        with box() as gate, card(), state("visibility_off", "The editor shows the Secret's values"):
+        with (
+            box() as gate,
+            card(),
+            placeholder("visibility_off", "The editor shows the Secret's values"),
+        ):
             button("Show values", clicked.set, look="primary")
         await clicked.wait()
         gate.delete()
-    await _edit(session, subject)
+    await _run_editor(session, subject)
 
 
-async def _edit(session: Session, subject: Subject) -> None:
+async def _run_editor(session: ViewSession, subject: ShownObject) -> None:
     kind, drafts = subject.kind, session.cluster.drafts
     current = await session.get(kind, subject.name, subject.namespace)
     uid = current["metadata"]["uid"]
     earlier = drafts.get(uid)
     read = earlier.read if earlier else current
-    original = as_text(editable(writes.as_edited(kind, read)))
+    original = to_editor_yaml(without_server_fields(writes.to_editor_form(kind, read)))
     overwrite: set[str] = set()
 
-    async def write(dry_run: bool) -> list[Outcome]:  # noqa: FBT001
+    async def write(dry_run: bool) -> list[ObjectWriteResult]:  # noqa: FBT001
         return [
-            await writes.edit(session.api, kind, read, editor.value, overwrite, dry_run=dry_run)
+            await writes.save_edit(
+                session.api, kind, read, editor.value, overwrite, dry_run=dry_run
+            )
         ]
 
-    def written(outcomes: Sequence[Outcome]) -> None:
+    def on_written(outcomes: Sequence[ObjectWriteResult]) -> None:
         (outcome,) = outcomes
         drafts.discard(uid)
         message = " ".join([f"{outcome.title} is {outcome.result}.", *outcome.notes])
         toast(message, "waiting" if outcome.notes else "fine")
-        session.go(session.url_of(kind, subject.name, subject.namespace))
+        session.navigate(session.object_url(kind, subject.name, subject.namespace))
 
-    def changed() -> None:
-        review.outdated()
+    def on_text_change() -> None:
+        review.invalidate()
         if editor.value == original:
             drafts.discard(uid)
         else:
-            drafts.keep(uid, Draft(editor.value, read))
+            drafts.save(uid, Draft(editor.value, read))
 
-    def discard() -> None:
+    def discard_draft() -> None:
         drafts.discard(uid)
-        session.go(session.place.url)
+        session.navigate(session.place.url)
 
-    def on_conflict(outcome: Outcome) -> None:
-        def keep_mine() -> None:
+    def on_conflict(outcome: ObjectWriteResult) -> None:
+        def keep_my_values() -> None:
             overwrite.update(outcome.notes)
-            review.check()
+            review.start_dry_run()
 
         with box("w-row"):
-            button("Keep my values", keep_mine)
-            button("Discard my edit", discard)
+            button("Keep my values", keep_my_values)
+            button("Discard my edit", discard_draft)
 
     with box("w-workbench w-fill"):
         with box("w-card", "section"):
             if earlier:
                 with box("w-toolbar"):
                     text("This is your edit that was not saved.", "w-grow w-muted")
-                    button("Start anew", discard, look="quiet")
-            editor = yaml_editor(earlier.text if earlier else original, changed)
-        review = Review(session, "Save", write, written, on_conflict)
-    editor.map_key("Mod-s", review.check)
-    command(plans.command_line(session.cluster.flags, ("edit", *plans.target(kind, read))))
+                    button("Start anew", discard_draft, look="quiet")
+            editor = yaml_editor(earlier.text if earlier else original, on_text_change)
+        review = DryRunReview(session, "Save", write, on_written, on_conflict)
+    editor.map_key("Mod-s", review.start_dry_run)
+    copyable_command(
+        plans.format_command_line(
+            session.cluster.flags, ("edit", *plans.kubectl_target(kind, read))
+        )
+    )
 
 
-async def _may_edit(session: Session, subject: Subject) -> bool:
-    return await session.may("update", subject.kind, subject.namespace, name=subject.name)
+async def _may_edit(session: ViewSession, subject: ShownObject) -> bool:
+    return await session.is_allowed("update", subject.kind, subject.namespace, name=subject.name)
 
 
-EDIT: Final = Tab("edit", "Edit", _open, lambda s: "uid" in s.obj["metadata"], allowed=_may_edit)
+EDIT: Final = ObjectTab(
+    "edit", "Edit", _show_edit_tab, lambda s: "uid" in s.obj["metadata"], allowed=_may_edit
+)

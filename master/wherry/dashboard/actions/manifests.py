@@ -15,7 +15,7 @@ _FIRST: Final = ("Namespace", "CustomResourceDefinition")
 
 
 @dataclass(slots=True)
-class Form:
+class DeployForm:
     """The Deploy form's fields as typed; `service` is the Service's type, or "" for none."""
 
     name: str = ""
@@ -30,7 +30,7 @@ class Form:
     memory: str = ""
 
 
-def from_form(form: Form) -> list[Json]:
+def objects_from_form(form: DeployForm) -> list[Json]:
     """Build a Deployment from the Deploy form, and a Service if the form has a port and type.
 
     Validating names and quantities is left to the API server.
@@ -41,15 +41,15 @@ def from_form(form: Form) -> list[Json]:
     name, namespace = form.name.strip(), form.namespace.strip()
     if not (name and form.image.strip() and namespace):
         raise BadRequestError("Enter a name, an image and a namespace.")
-    port = _number("The port", form.port) if form.port.strip() else None
+    port = _parse_whole_number("The port", form.port) if form.port.strip() else None
     labels = {"app": name}
     meta = {"name": name, "namespace": namespace, "labels": labels}
     spec = {
-        "replicas": _number("Replicas", form.replicas),
+        "replicas": _parse_whole_number("Replicas", form.replicas),
         "selector": {"matchLabels": labels},
         "template": {
             "metadata": {"labels": labels},
-            "spec": {"containers": [_container(form, port)]},
+            "spec": {"containers": [_build_container(form, port)]},
         },
     }
     objects = [{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta, "spec": spec}]
@@ -59,7 +59,7 @@ def from_form(form: Form) -> list[Json]:
     return objects
 
 
-def _container(form: Form, port: int | None) -> Json:
+def _build_container(form: DeployForm, port: int | None) -> Json:
     try:
         command = shlex.split(form.command)
     except ValueError as error:
@@ -70,14 +70,14 @@ def _container(form: Form, port: int | None) -> Json:
         "name": form.name.strip().replace(".", "-"),
         "image": form.image.strip(),
         "command": command,
-        "env": list(_variables(form.environment)),
+        "env": list(_parse_env_vars(form.environment)),
         "ports": [] if port is None else [{"containerPort": port}],
         "resources": {"requests": requests} if requests else {},
     }
     return {field: value for field, value in container.items() if value}
 
 
-def _variables(lines: str) -> Iterator[Json]:
+def _parse_env_vars(lines: str) -> Iterator[Json]:
     for line in filter(str.strip, re.split(r"\r?\n", lines)):
         name, equals, value = line.partition("=")
         if not (equals and name.strip()):
@@ -85,13 +85,13 @@ def _variables(lines: str) -> Iterator[Json]:
         yield {"name": name.strip(), "value": value}
 
 
-def _number(what: str, text: str) -> int:
+def _parse_whole_number(what: str, text: str) -> int:
     if not re.fullmatch("[0-9]{1,9}", text.strip()):
         raise BadRequestError(f"{what} must be a whole number, not {text!r}.")
     return int(text)
 
 
-def from_yaml(text: str) -> list[Json]:
+def objects_from_yaml(text: str) -> list[Json]:
     """Parse YAML or JSON manifests into objects, with Namespaces and CRDs sorted first.
 
     A `List` is replaced by its items.
@@ -103,13 +103,15 @@ def from_yaml(text: str) -> list[Json]:
         items = parse_manifest(text)
     except ValueError as error:
         raise BadRequestError(f"yaml: {error}") from error
-    objects = [_checked(item.value, item.line) for item in items if item.value is not None]
+    objects = [
+        _validate_manifest(item.value, item.line) for item in items if item.value is not None
+    ]
     if not 0 < len(objects) <= MAX_OBJECTS:
         raise BadRequestError(f"Expected 1 to {MAX_OBJECTS} objects, and found {len(objects)}.")
     return sorted(objects, key=lambda obj: obj["kind"] not in _FIRST)
 
 
-def _checked(value: Any, line: int) -> Json:
+def _validate_manifest(value: Any, line: int) -> Json:
     obj = value if isinstance(value, dict) else {}
     meta = obj["metadata"] if isinstance(obj.get("metadata"), dict) else {}
     name, namespace = meta.get("name"), meta.get("namespace") or "-"

@@ -21,7 +21,7 @@ from typing import Any, Final
 from wherry.api import Json
 from wherry.api.errors import BadRequestError
 from wherry.api.yaml_text import encode_all
-from wherry.dashboard.actions.manifests import from_yaml
+from wherry.dashboard.actions.manifests import objects_from_yaml
 
 _OF_THE_SERVER: Final = (
     "managedFields",
@@ -33,28 +33,30 @@ _OF_THE_SERVER: Final = (
 _ABSENT: Final = object()
 
 
-def editable(obj: Json) -> Json:
+def without_server_fields(obj: Json) -> Json:
     """Return `obj` without `status` and server-set metadata such as `uid` and `managedFields`."""
     meta = {key: value for key, value in obj["metadata"].items() if key not in _OF_THE_SERVER}
     head = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "metadata": meta}
     return head | {key: value for key, value in obj.items() if key not in (*head, "status")}
 
 
-def as_text(obj: Json) -> str:
+def to_editor_yaml(obj: Json) -> str:
     """Return an object as the YAML that the editor shows."""
     return encode_all([obj], allow_unicode=True)
 
 
-def difference(before: Json | None, after: Json) -> list[str]:
+def yaml_diff_lines(before: Json | None, after: Json) -> list[str]:
     """Return the lines of a unified diff between two objects' YAML, without the file headers."""
-    old, new = (as_text(_sorted(each)).splitlines() if each else [] for each in (before, after))
+    old, new = (
+        to_editor_yaml(_sort_keys(each)).splitlines() if each else [] for each in (before, after)
+    )
     return list(difflib.unified_diff(old, new, lineterm=""))[2:]
 
 
-def _sorted(value: Any) -> Any:
+def _sort_keys(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _sorted(value[key]) for key in sorted(value)}
-    return [*map(_sorted, value)] if isinstance(value, list) else value
+        return {key: _sort_keys(value[key]) for key in sorted(value)}
+    return [*map(_sort_keys, value)] if isinstance(value, list) else value
 
 
 def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
@@ -66,8 +68,8 @@ def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
     Raises:
         BadRequestError: the text is not this object, or the object was replaced by another.
     """
-    edited, *more = from_yaml(text)
-    if more or _identity(edited) != _identity(read):
+    edited, *more = objects_from_yaml(text)
+    if more or _object_identity(edited) != _object_identity(read):
         raise BadRequestError(
             "The editor changes one object, and not its apiVersion, kind, name or namespace."
         )
@@ -76,34 +78,40 @@ def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
     if edited.get("status", read.get("status")) != read.get("status"):
         raise BadRequestError("The editor does not change the status.")
     conflicts: list[str] = []
-    merged = _merge(editable(read), editable(edited), editable(current), "", conflicts)
+    merged = _three_way_merge(
+        without_server_fields(read),
+        without_server_fields(edited),
+        without_server_fields(current),
+        "",
+        conflicts,
+    )
     kept = {key: value for key, value in current["metadata"].items() if key in _OF_THE_SERVER}
     status = {"status": current["status"]} if "status" in current else {}
     return merged | status | {"metadata": merged["metadata"] | kept}, conflicts
 
 
-def _identity(obj: Json) -> tuple[Any, ...]:
+def _object_identity(obj: Json) -> tuple[Any, ...]:
     meta = obj["metadata"]
     return obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace")
 
 
-def _merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]) -> Any:
-    if _same(edited, read) or _same(edited, current):
+def _three_way_merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]) -> Any:
+    if _json_equal(edited, read) or _json_equal(edited, current):
         return current
-    if _same(current, read):
+    if _json_equal(current, read):
         return edited
     read = {} if read is _ABSENT else read
     sides = (read, edited, current)
     if all(isinstance(side, dict) for side in sides):
         merged = {
-            key: _merge(r, e, c, f"{path}.{key}", conflicts)
+            key: _three_way_merge(r, e, c, f"{path}.{key}", conflicts)
             for key in current | edited
             for r, e, c in [[side.get(key, _ABSENT) for side in sides]]
         }
         return {key: value for key, value in merged.items() if value is not _ABSENT}
-    if _names(read) and _names(read) == _names(edited) == _names(current):
+    if _item_names(read) and _item_names(read) == _item_names(edited) == _item_names(current):
         return [
-            _merge(r, e, c, f"{path}[{r['name']}]", conflicts)
+            _three_way_merge(r, e, c, f"{path}[{r['name']}]", conflicts)
             for r, e, c in zip(*sides, strict=True)
         ]
     theirs = "removed it" if current is _ABSENT else f"set it to {json.dumps(current)}"
@@ -111,15 +119,15 @@ def _merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]
     return edited
 
 
-def _same(one: Any, other: Any) -> bool:
+def _json_equal(one: Any, other: Any) -> bool:
     """Tell whether two JSON values are equal; unlike with `==`, `true` differs from 1."""
     if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(_same(one[key], other[key]) for key in one)
+        return one.keys() == other.keys() and all(_json_equal(one[key], other[key]) for key in one)
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_same, one, other))
+        return len(one) == len(other) and all(map(_json_equal, one, other))
     return bool(one == other) and isinstance(one, bool) == isinstance(other, bool)
 
 
-def _names(value: Any) -> list[Any]:
+def _item_names(value: Any) -> list[Any]:
     named = isinstance(value, list) and all(isinstance(e, dict) and "name" in e for e in value)
     return [each["name"] for each in value] if named else []

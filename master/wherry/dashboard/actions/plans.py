@@ -31,7 +31,7 @@ _NOT_ROLLED_BACK: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ActionRequest:
     """An API request that a dashboard button sends, with the equivalent kubectl `arguments`."""
 
     arguments: tuple[str, ...]
@@ -42,7 +42,7 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True)
-class Revision:
+class RolloutRevision:
     """A pod template that a workload has had; `holder` is its ReplicaSet or ControllerRevision."""
 
     number: int
@@ -51,7 +51,7 @@ class Revision:
     holder: Json
 
 
-def command_line(
+def format_command_line(
     flags: Sequence[str], arguments: Sequence[str], stdin: str = "", *, program: str = "kubectl"
 ) -> str:
     """Format a kubectl command for a POSIX shell, to show; `stdin` becomes a here-document."""
@@ -65,40 +65,42 @@ def command_line(
     return "\n".join([f"{line} <<'{end}'", *lines, end])
 
 
-def target(kind: Kind, obj: Json) -> tuple[str, ...]:
+def kubectl_target(kind: Kind, obj: Json) -> tuple[str, ...]:
     """Return the kubectl arguments that name `obj`, such as `deployment/web -n shop`."""
     meta = obj["metadata"]
     word = kind.kind.lower() if kind.group in ("", "apps", "batch") else kind.qualified
     return f"{word}/{meta['name']}", *(("-n", meta["namespace"]) if kind.namespaced else ())
 
 
-def path_of(kind: Kind, obj: Json, subresource: str = "") -> str:
+def api_path(kind: Kind, obj: Json, subresource: str = "") -> str:
     """Return the API path of `obj`, or of its collection if it has no name."""
     meta = obj["metadata"]
     namespace, name = (quote(meta.get(key) or "", safe="") for key in ("namespace", "name"))
     return kind.path(namespace, name, subresource)
 
 
-def scale(kind: Kind, obj: Json, replicas: str) -> Plan:
+def scale_request(kind: Kind, obj: Json, replicas: str) -> ActionRequest:
     """Return the request that scales `obj` to `replicas`, a number as the user typed it."""
     count = replicas.strip()
     if not (count.isascii() and count.isdecimal() and len(count) < 10):
         raise BadRequestError("Replicas must be a whole number, 0 or more.")
-    body = _with_uid(obj, {"spec": {"replicas": int(count)}})
-    arguments = ("scale", *target(kind, obj), f"--replicas={int(count)}")
-    return Plan(arguments, "PATCH", path_of(kind, obj, "scale"), body, PatchType.MERGE)
+    body = _with_uid_precondition(obj, {"spec": {"replicas": int(count)}})
+    arguments = ("scale", *kubectl_target(kind, obj), f"--replicas={int(count)}")
+    return ActionRequest(arguments, "PATCH", api_path(kind, obj, "scale"), body, PatchType.MERGE)
 
 
-def restart(kind: Kind, obj: Json, now: float) -> Plan:
+def restart_request(kind: Kind, obj: Json, now: float) -> ActionRequest:
     """Return the patch that sets the `restartedAt` annotation, as `kubectl rollout restart`."""
     _refuse_paused(obj)
     annotations = {"kubectl.kubernetes.io/restartedAt": format_time(now)}
-    body = _with_uid(obj, {"spec": {"template": {"metadata": {"annotations": annotations}}}})
-    arguments = ("rollout", "restart", *target(kind, obj))
-    return Plan(arguments, "PATCH", path_of(kind, obj), body, PatchType.MERGE)
+    body = _with_uid_precondition(
+        obj, {"spec": {"template": {"metadata": {"annotations": annotations}}}}
+    )
+    arguments = ("rollout", "restart", *kubectl_target(kind, obj))
+    return ActionRequest(arguments, "PATCH", api_path(kind, obj), body, PatchType.MERGE)
 
 
-def run_now(cron_job: Json, now: float) -> Plan:
+def run_now_request(cron_job: Json, now: float) -> ActionRequest:
     """Return the request that creates a Job from a CronJob's template, owned by that CronJob.
 
     It is the equivalent of `kubectl create job --from`.
@@ -116,10 +118,10 @@ def run_now(cron_job: Json, now: float) -> Plan:
     }
     body = {"apiVersion": "batch/v1", "kind": "Job", "metadata": job_meta, "spec": template["spec"]}
     arguments = ("create", "job", name, f"--from=cronjob/{meta['name']}", "-n", meta["namespace"])
-    return Plan(arguments, "POST", JOB.path(quote(meta["namespace"], safe="")), body)
+    return ActionRequest(arguments, "POST", JOB.path(quote(meta["namespace"], safe="")), body)
 
 
-def revisions(obj: Json, holders: Sequence[Json]) -> list[Revision]:
+def rollout_revisions(obj: Json, holders: Sequence[Json]) -> list[RolloutRevision]:
     """Return a workload's rollout revisions, newest first.
 
     `holders` are ReplicaSets or ControllerRevisions; those that `obj` does not own are skipped.
@@ -134,29 +136,29 @@ def revisions(obj: Json, holders: Sequence[Json]) -> list[Revision]:
             pod = holder.get("data", holder).get("spec", {}).get("template", {}).get("spec", {})
             images = ", ".join(each.get("image", "") for each in pod.get("containers", ()))
             cause = annotations.get("kubernetes.io/change-cause", "")
-            found.append(Revision(int(number), images, cause, holder))
+            found.append(RolloutRevision(int(number), images, cause, holder))
     return sorted(found, key=lambda revision: -revision.number)
 
 
-def roll_back(kind: Kind, obj: Json, to: Revision) -> Plan:
+def rollback_request(kind: Kind, obj: Json, to: RolloutRevision) -> ActionRequest:
     """Return the patch that restores the pod template of revision `to`, as `rollout undo`."""
     _refuse_paused(obj)
-    arguments = ("rollout", "undo", *target(kind, obj), f"--to-revision={to.number}")
+    arguments = ("rollout", "undo", *kubectl_target(kind, obj), f"--to-revision={to.number}")
     if kind != DEPLOYMENT:  # a ControllerRevision holds the patch
-        body = _with_uid(obj, to.holder["data"])
-        return Plan(arguments, "PATCH", path_of(kind, obj), body, PatchType.STRATEGIC)
+        body = _with_uid_precondition(obj, to.holder["data"])
+        return ActionRequest(arguments, "PATCH", api_path(kind, obj), body, PatchType.STRATEGIC)
     own, theirs = (each["metadata"].get("annotations") or {} for each in (obj, to.holder))
     annotations = {k: v for k, v in theirs.items() if k not in _NOT_ROLLED_BACK}
     annotations |= {k: v for k, v in own.items() if k in _NOT_ROLLED_BACK}
     patch = [
         {"op": "test", "path": "/metadata/uid", "value": obj["metadata"]["uid"]},
-        {"op": "replace", "path": "/spec/template", "value": template_of(to)},
+        {"op": "replace", "path": "/spec/template", "value": revision_template(to)},
         {"op": "add", "path": "/metadata/annotations", "value": annotations},
     ]
-    return Plan(arguments, "PATCH", path_of(kind, obj), patch, PatchType.JSON)
+    return ActionRequest(arguments, "PATCH", api_path(kind, obj), patch, PatchType.JSON)
 
 
-def template_of(revision: Revision) -> Json:
+def revision_template(revision: RolloutRevision) -> Json:
     """Return a revision's pod template, without the `pod-template-hash` label."""
     template = revision.holder.get("data", revision.holder)["spec"]["template"]
     meta = template.get("metadata") or {}
@@ -164,24 +166,24 @@ def template_of(revision: Revision) -> Json:
     return {"metadata": meta | {"labels": labels}, "spec": template["spec"]}
 
 
-def cordon(kind: Kind, node: Json, *, closed: bool) -> Plan:
+def cordon_request(kind: Kind, node: Json, *, closed: bool) -> ActionRequest:
     """Return the patch that cordons `node` if `closed`, and otherwise uncordons it."""
-    body = _with_uid(node, {"spec": {"unschedulable": closed or None}})
+    body = _with_uid_precondition(node, {"spec": {"unschedulable": closed or None}})
     arguments = ("cordon" if closed else "uncordon", node["metadata"]["name"])
-    return Plan(arguments, "PATCH", path_of(kind, node), body, PatchType.MERGE)
+    return ActionRequest(arguments, "PATCH", api_path(kind, node), body, PatchType.MERGE)
 
 
-def delete(kind: Kind, obj: Json, *, orphan: bool = False) -> Plan:
+def delete_request(kind: Kind, obj: Json, *, orphan: bool = False) -> ActionRequest:
     """Return the request that deletes `obj`, and its dependents too unless `orphan` is set."""
     body = {
         "preconditions": {"uid": obj["metadata"].get("uid")},
         "propagationPolicy": "Orphan" if orphan else "Background",
     }
-    arguments = ("delete", *target(kind, obj), *(("--cascade=orphan",) if orphan else ()))
-    return Plan(arguments, "DELETE", path_of(kind, obj), body)
+    arguments = ("delete", *kubectl_target(kind, obj), *(("--cascade=orphan",) if orphan else ()))
+    return ActionRequest(arguments, "DELETE", api_path(kind, obj), body)
 
 
-def evict(pod: Json) -> Plan:
+def eviction_request(pod: Json) -> ActionRequest:
     """Return the request that evicts `pod`, which respects its PodDisruptionBudget.
 
     The plan has no kubectl arguments, because kubectl cannot evict a single pod.
@@ -193,11 +195,11 @@ def evict(pod: Json) -> Plan:
         "metadata": {"name": meta["name"], "namespace": meta["namespace"]},
         "deleteOptions": {"preconditions": {"uid": meta["uid"]}},
     }
-    return Plan((), "POST", path_of(POD, pod, "eviction"), body)
+    return ActionRequest((), "POST", api_path(POD, pod, "eviction"), body)
 
 
 @dataclass(frozen=True, slots=True)
-class Drained:
+class DrainDecision:
     """How a node drain treats one pod.
 
     `stays` is the reason why the pod is not evicted, or "". `needs` lists the `kubectl drain` flags
@@ -213,25 +215,25 @@ FORCE: Final = "--force"
 EMPTY_DIR: Final = "--delete-emptydir-data"
 
 
-def drained(pod: Json) -> Drained:
+def decide_drain(pod: Json) -> DrainDecision:
     """Decide whether a drain evicts `pod` and needs flags, as with `--ignore-daemonsets`."""
     meta = pod["metadata"]
     owners = [each["kind"] for each in meta.get("ownerReferences") or () if each.get("controller")]
     if "kubernetes.io/config.mirror" in (meta.get("annotations") or {}):
-        return Drained(pod, "a static pod")
+        return DrainDecision(pod, "a static pod")
     if pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
-        return Drained(pod)
+        return DrainDecision(pod)
     if "DaemonSet" in owners:
-        return Drained(pod, "belongs to a DaemonSet")
+        return DrainDecision(pod, "belongs to a DaemonSet")
     needs = []
     if not owners:
         needs.append(FORCE)
     if any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ()):
         needs.append(EMPTY_DIR)
-    return Drained(pod, needs=tuple(needs))
+    return DrainDecision(pod, needs=tuple(needs))
 
 
-def _with_uid(obj: Json, patch: Mapping[str, Any]) -> Json:
+def _with_uid_precondition(obj: Json, patch: Mapping[str, Any]) -> Json:
     return {**patch, "metadata": {"uid": obj["metadata"]["uid"]}}
 
 

@@ -7,17 +7,17 @@ from contextlib import contextmanager
 from nicegui import ui
 
 from wherry.api.errors import BadRequestError, UnavailableError, WherryError
-from wherry.dashboard.actions.plans import Plan, command_line
-from wherry.dashboard.actions.writes import send
-from wherry.dashboard.controls import notice
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, button, command, text, toast
+from wherry.dashboard.actions.plans import ActionRequest, format_command_line
+from wherry.dashboard.actions.writes import send_request
+from wherry.dashboard.controls import alert_box
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, button, copyable_command, text, toast
 
 
-class Prompt:
+class ConfirmationDialog:
     """An open confirmation dialog for an action, which draws its input fields into `body`."""
 
-    def __init__(self, session: Session, title: str, verb: str, *, danger: bool) -> None:
+    def __init__(self, session: ViewSession, title: str, verb: str, *, danger: bool) -> None:
         self._session = session
         self._answer: asyncio.Future[bool] | None = None
         self.closed = asyncio.Event()
@@ -26,7 +26,7 @@ class Prompt:
         with self.dialog, ui.card().classes("w-prompt"):
             text(title, tag="h2")
             self.body = box("w-stack")
-            self._command = command("")
+            self._command = copyable_command("")
             self._problem = box()
             with box("w-prompt-buttons"):
                 self.cancel = button("Cancel", self._close)
@@ -35,7 +35,7 @@ class Prompt:
         (self.cancel if danger else self._go).props("data-autofocus")
 
     def confirm(self) -> None:
-        """Accept the dialog, if `confirmed` is waiting and the confirm button is enabled."""
+        """Accept the dialog, if `wait_for_confirmation` is waiting and the confirm button is enabled."""
         if self._answer and not self._answer.done() and not self._go.props.get("disabled"):
             self._answer.set_result(True)
 
@@ -44,36 +44,38 @@ class Prompt:
         if self._answer and not self._answer.done():
             self._answer.set_result(False)
 
-    def offer(self, arguments: Sequence[str], *, enabled: bool = True) -> None:
+    def show_kubectl_command(self, arguments: Sequence[str], *, enabled: bool = True) -> None:
         """Show the kubectl command with `arguments`, and enable or disable the confirm button."""
-        self.show(command_line(self._session.cluster.flags, arguments), enabled=enabled)
+        self.show_command_line(
+            format_command_line(self._session.cluster.flags, arguments), enabled=enabled
+        )
 
-    def show(self, line: str, *, enabled: bool = True) -> None:
+    def show_command_line(self, line: str, *, enabled: bool = True) -> None:
         """Show a whole command line, and enable or disable the confirm button."""
         self._command.text = line
         self._go.props["disabled"] = not enabled
         self._problem.clear()
 
-    def disable(self) -> None:
+    def disable_confirm(self) -> None:
         """Disable the confirm button, because nothing is left to confirm."""
         self._go.props["disabled"] = True
         self._go.props["aria-busy"] = "false"
 
-    def refuse(self, error: WherryError) -> None:
+    def show_error(self, error: WherryError) -> None:
         """Show `error` in the dialog, as the reason why the action was not performed."""
         self._problem.clear()
         with self._problem:
-            notice(explained(error))
+            alert_box(describe_write_error(error))
 
-    def preview(self, plan: Callable[[], Plan]) -> None:
+    def preview_request(self, plan: Callable[[], ActionRequest]) -> None:
         """Show the kubectl command of `plan()`, or its error with the confirm button disabled."""
         try:
-            self.offer(plan().arguments)
+            self.show_kubectl_command(plan().arguments)
         except BadRequestError as error:
             self._go.props["disabled"] = True
-            self.refuse(error)
+            self.show_error(error)
 
-    async def confirmed(self) -> bool:
+    async def wait_for_confirmation(self) -> bool:
         """Wait until the user confirms (True) or closes the dialog (False)."""
         self._answer = asyncio.get_running_loop().create_future()
         self._go.props["aria-busy"] = "false"
@@ -81,17 +83,17 @@ class Prompt:
         self._go.props["aria-busy"] = "true"
         return answer
 
-    async def perform(self, plan: Callable[[], Plan], done: str) -> bool:
+    async def send_when_confirmed(self, plan: Callable[[], ActionRequest], done: str) -> bool:
         """Send the request `plan()` when the user confirms, and then show the toast `done`.
 
         After an error the user may try again. Return False if the dialog is closed without success.
         """
-        self.preview(plan)
-        while await self.confirmed():
+        self.preview_request(plan)
+        while await self.wait_for_confirmation():
             try:
-                _, warnings = await send(self._session.api, plan())
+                _, warnings = await send_request(self._session.api, plan())
             except WherryError as error:
-                self.refuse(error)
+                self.show_error(error)
             else:
                 toast(" ".join([done, *warnings]), "waiting" if warnings else "fine")
                 return True
@@ -99,9 +101,11 @@ class Prompt:
 
 
 @contextmanager
-def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> Iterator[Prompt]:
+def confirmation_dialog(
+    session: ViewSession, title: str, verb: str, *, danger: bool = False
+) -> Iterator[ConfirmationDialog]:
     """Show a confirmation dialog during the block; widgets drawn inside go into its body."""
-    asking = Prompt(session, title, verb, danger=danger)
+    asking = ConfirmationDialog(session, title, verb, danger=danger)
     try:
         with asking.body:
             yield asking
@@ -110,7 +114,7 @@ def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> 
             asking.dialog.delete()
 
 
-def explained(error: WherryError) -> str:
+def describe_write_error(error: WherryError) -> str:
     """Return a failed write's message; without an answer, warn that it may have succeeded."""
     if isinstance(error, UnavailableError):
         return f"{error}. The change may have been made: check before you try again."

@@ -12,13 +12,13 @@ from wherry.api.errors import WherryError
 from wherry.api.exchange import PatchType
 from wherry.control.explanation import Fix, Write
 from wherry.dashboard.actions import plans
-from wherry.dashboard.actions.merge import difference, editable
-from wherry.dashboard.actions.plans import Plan
-from wherry.dashboard.actions.prompt import prompt
-from wherry.dashboard.actions.writes import send
-from wherry.dashboard.controls import notice
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import button, command, diff, text, toast
+from wherry.dashboard.actions.merge import without_server_fields, yaml_diff_lines
+from wherry.dashboard.actions.plans import ActionRequest
+from wherry.dashboard.actions.prompt import confirmation_dialog
+from wherry.dashboard.actions.writes import send_request
+from wherry.dashboard.controls import alert_box
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import button, copyable_command, diff_view, text, toast
 from wherry.explain import fix as commands
 from wherry.explain.text import fix_notes
 
@@ -27,31 +27,31 @@ _SENT: Final = ("patch", "create", "delete", "restart")
 """An object's page has its own button for a rollback, and only kubectl replaces objects."""
 
 
-def show_fix(session: Session, fix: Fix) -> None:
+def show_fix(session: ViewSession, fix: Fix) -> None:
     """Draw a remedy's command with its warnings, and a button that opens its review."""
 
-    def review() -> None:
+    def open_review() -> None:
         with ui.context.client.content:  # the dialog outlasts the answer, which may be drawn anew
-            session.spawn(_review(session, fix))
+            session.spawn(_review_dialog(session, fix))
 
-    command(commands.command(fix, session.cluster.flags))
+    copyable_command(commands.format_fix_command(fix, session.cluster.flags))
     for note in fix_notes(fix):
         text(note, "w-muted", "p")
     if session.at is None and all(each.verb in _SENT for each in fix.writes):
-        button("Review and apply", review)
+        button("Review and apply", open_review)
 
 
-async def _review(session: Session, fix: Fix) -> None:
+async def _review_dialog(session: ViewSession, fix: Fix) -> None:
     title = f"Change {fix.writes[0].about}?"
-    with prompt(session, title, "Apply", danger=bool(fix.caution)) as asking:
+    with confirmation_dialog(session, title, "Apply", danger=bool(fix.caution)) as asking:
         for note in fix_notes(fix):
-            notice(note, broken=False)
-        line = commands.command(fix, session.cluster.flags)
+            alert_box(note, broken=False)
+        line = commands.format_fix_command(fix, session.cluster.flags)
         try:
-            planned = [await _try(session, each) for each in fix.writes]
+            planned = [await _dry_run_write(session, each) for each in fix.writes]
         except WherryError as error:
-            asking.show(line, enabled=False)
-            asking.refuse(error)
+            asking.show_command_line(line, enabled=False)
+            asking.show_error(error)
             await asking.closed.wait()
             return
         for write, (_, lines) in zip(fix.writes, planned, strict=True):
@@ -60,46 +60,46 @@ async def _review(session: Session, fix: Fix) -> None:
                 tag="p",
             )
             if lines:
-                diff(lines)
-        asking.show(line)
-        while await asking.confirmed():
+                diff_view(lines)
+        asking.show_command_line(line)
+        while await asking.wait_for_confirmation():
             try:
                 while planned:
-                    await send(session.api, planned[0][0])
+                    await send_request(session.api, planned[0][0])
                     del planned[0]
             except WherryError as error:
-                asking.refuse(error)
+                asking.show_error(error)
             else:
                 toast("The change is applied.", "fine")
                 return
 
 
-async def _try(session: Session, write: Write) -> tuple[Plan, Sequence[str]]:
+async def _dry_run_write(session: ViewSession, write: Write) -> tuple[ActionRequest, Sequence[str]]:
     """Return the request for `write`, and the diff of its dry run."""
     about = write.about
     place = {"metadata": {"name": about.name, "namespace": about.namespace}}
     if write.verb == "create":
-        plan = Plan(
+        plan = ActionRequest(
             (),
             "POST",
-            plans.path_of(about.kind, {"metadata": {"namespace": about.namespace}}),
+            plans.api_path(about.kind, {"metadata": {"namespace": about.namespace}}),
             write.body,
         )
-        return plan, difference(None, write.body)
-    path = plans.path_of(about.kind, place)
+        return plan, yaml_diff_lines(None, write.body)
+    path = plans.api_path(about.kind, place)
     before: Json = orjson.loads(await session.api.request("GET", path))
     if write.verb == "delete":
-        return plans.delete(about.kind, before), ()
-    plan = Plan((), "PATCH", path, write.body, _MEDIA[write.patch_type])
+        return plans.delete_request(about.kind, before), ()
+    plan = ActionRequest((), "PATCH", path, write.body, _MEDIA[write.patch_type])
     if write.verb == "restart":
-        plan = plans.restart(about.kind, before, session.now)
-    after, _ = await send(session.api, plan, dryRun="All")
-    return replace(plan, body=_pinned(plan.body, before)), difference(
-        editable(before), editable(after)
+        plan = plans.restart_request(about.kind, before, session.now)
+    after, _ = await send_request(session.api, plan, dryRun="All")
+    return replace(plan, body=_with_preconditions(plan.body, before)), yaml_diff_lines(
+        without_server_fields(before), without_server_fields(after)
     )
 
 
-def _pinned(patch: Json | list[Json], seen: Json) -> Json | list[Json]:
+def _with_preconditions(patch: Json | list[Json], seen: Json) -> Json | list[Json]:
     """Return `patch` so that it fails if it would not make the change that the user has reviewed."""
     meta = seen["metadata"]
     if isinstance(patch, dict):

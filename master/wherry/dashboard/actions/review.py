@@ -4,11 +4,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from wherry.api.errors import WherryError
-from wherry.dashboard.actions.prompt import explained
-from wherry.dashboard.actions.writes import Outcome
-from wherry.dashboard.controls import notice
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Tone, badge, box, button, diff, icon, state, text
+from wherry.dashboard.actions.prompt import describe_write_error
+from wherry.dashboard.actions.writes import ObjectWriteResult
+from wherry.dashboard.controls import alert_box
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import Tone, badge, box, button, diff_view, icon, placeholder, text
 
 MAX_DIFF_LINES: Final = 1500
 _TONES: Final[dict[str, Tone]] = {
@@ -20,7 +20,7 @@ _TONES: Final[dict[str, Tone]] = {
 }
 
 
-class Review:
+class DryRunReview:
     """A card with a dry run's diff and the write button, enabled only after a good dry run.
 
     Args:
@@ -33,11 +33,11 @@ class Review:
 
     def __init__(
         self,
-        session: Session,
+        session: ViewSession,
         verb: str,
-        write: Callable[[bool], Awaitable[Sequence[Outcome]]],
-        written: Callable[[Sequence[Outcome]], object],
-        on_conflict: Callable[[Outcome], object] = lambda _: None,
+        write: Callable[[bool], Awaitable[Sequence[ObjectWriteResult]]],
+        written: Callable[[Sequence[ObjectWriteResult]], object],
+        on_conflict: Callable[[ObjectWriteResult], object] = lambda _: None,
     ) -> None:
         self._session = session
         self._write, self._written, self._on_conflict = write, written, on_conflict
@@ -46,13 +46,13 @@ class Review:
         with box("w-card w-review", "section"):
             with box("w-toolbar"):
                 text("Changes", "w-grow", "h2")
-                button("Dry run", self.check, symbol="rule")
-                self._go = button(verb, lambda: self._start(dry_run=False), look="primary")
+                button("Dry run", self.start_dry_run, symbol="rule")
+                self._go = button(verb, lambda: self._start_write(dry_run=False), look="primary")
             self._result = box("w-review-result", aria_live="polite")
         self._blank = False
-        self.outdated()
+        self.invalidate()
 
-    def outdated(self) -> None:
+    def invalidate(self) -> None:
         """Discard the dry run's result and disable writing, because the input has changed."""
         self._edits += 1
         if not self._blank:
@@ -61,19 +61,19 @@ class Review:
                 detail = (
                     "The API server checks your input and stores nothing. Its diff appears here."
                 )
-                state("difference", "Begin with a dry run", detail)
+                placeholder("difference", "Begin with a dry run", detail)
 
-    def check(self) -> None:
+    def start_dry_run(self) -> None:
         """Start a dry run."""
-        self._start(dry_run=True)
+        self._start_write(dry_run=True)
 
-    def _start(self, *, dry_run: bool) -> None:
+    def _start_write(self, *, dry_run: bool) -> None:
         if not self._busy and (dry_run or not self._go.props["disabled"]):
             self._busy = self._go.props["disabled"] = True
             with self._result:  # the clicked button may be gone before the task ends
-                self._session.spawn(self._run(self._edits, dry_run=dry_run))
+                self._session.spawn(self._run_write(self._edits, dry_run=dry_run))
 
-    async def _run(self, edits: int, *, dry_run: bool) -> None:
+    async def _run_write(self, edits: int, *, dry_run: bool) -> None:
         try:
             if edits != self._edits:
                 return
@@ -81,7 +81,7 @@ class Review:
         except WherryError as error:
             self._blank = False
             with self._result.clear(), box("w-outcome-notes"):
-                notice(str(error) if dry_run else explained(error))
+                alert_box(str(error) if dry_run else describe_write_error(error))
             return
         finally:
             self._busy = False
@@ -97,9 +97,9 @@ class Review:
                         tag="details",
                         open=len(outcomes) == 1 or each.result != "created" or bool(each.notes),
                     ):
-                        self._draw(each, MAX_DIFF_LINES // len(outcomes), dry_run=dry_run)
+                        self._draw_outcome(each, MAX_DIFF_LINES // len(outcomes), dry_run=dry_run)
 
-    def _draw(self, outcome: Outcome, most_lines: int, *, dry_run: bool) -> None:
+    def _draw_outcome(self, outcome: ObjectWriteResult, most_lines: int, *, dry_run: bool) -> None:
         with box("w-outcome", "summary"):
             icon("chevron_right", "w-muted")
             text(outcome.title, "w-grow")
@@ -109,10 +109,10 @@ class Review:
         if outcome.notes:
             with box("w-outcome-notes"):
                 for note in outcome.notes:
-                    notice(note, broken=outcome.failed)
+                    alert_box(note, broken=outcome.failed)
                 if outcome.result == "conflict":
                     self._on_conflict(outcome)
         if outcome.diff:
             rest = len(outcome.diff) - most_lines
             more = [f"@@ and {rest} more lines @@"] if rest > 0 else []
-            diff([*outcome.diff[:most_lines], *more])
+            diff_view([*outcome.diff[:most_lines], *more])

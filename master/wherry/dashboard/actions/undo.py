@@ -11,80 +11,86 @@ from nicegui import ui
 
 from wherry.api.errors import WherryError
 from wherry.control.explanation import Ref
-from wherry.dashboard.actions.prompt import Prompt, prompt
-from wherry.dashboard.controls import notice, tick
-from wherry.dashboard.extension import Subject
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import button, diff, text, toast
+from wherry.dashboard.actions.prompt import ConfirmationDialog, confirmation_dialog
+from wherry.dashboard.controls import alert_box, checkbox
+from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import button, diff_view, text, toast
 from wherry.undo import report
 from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan
-from wherry.undo.read import read_situation
-from wherry.undo.situation import Plan
-from wherry.undo.write import Writer
+from wherry.undo.read import read_undo_state
+from wherry.undo.situation import UndoPlan
+from wherry.undo.write import PlanWriter
 
 _MAX_STEPS: Final = 100
 _MAX_LINES: Final = 400
 
 
-async def offer_undo(session: Session, subject: Subject) -> None:
+async def draw_undo_button(session: ViewSession, subject: ShownObject) -> None:
     """Draw the button, unless the past is shown or the user may not write the object."""
 
-    def review() -> None:
+    def open_review() -> None:
         with ui.context.client.content:
-            session.spawn(_review(session, subject))
+            session.spawn(_undo_dialog(session, subject))
 
     verb, title = ("patch", "Undo the last change") if subject.obj else ("create", "Bring back")
     with suppress(WherryError):
-        if session.at is None and await session.may(verb, subject.kind, subject.namespace):
-            button(title, review, symbol="undo")
+        if session.at is None and await session.is_allowed(verb, subject.kind, subject.namespace):
+            button(title, open_review, symbol="undo")
 
 
-async def _review(session: Session, subject: Subject) -> None:
+async def _undo_dialog(session: ViewSession, subject: ShownObject) -> None:
     ref = Ref(subject.kind, subject.name, subject.namespace)
     given: set[Consent] = set()
 
-    def line() -> str:
+    def undo_command_line() -> str:
         allowed = (f"--allow={each}" for each in Consent if each in given)
-        return report.command_line(ref, flags=(*allowed, *session.cluster.flags))
+        return report.undo_command_line(ref, flags=(*allowed, *session.cluster.flags))
 
-    with prompt(session, f"Undo {ref}?", "Undo", danger=True) as asking:
-        asking.show(line(), enabled=False)
-        say = partial(_say_in, asking)
+    with confirmation_dialog(session, f"Undo {ref}?", "Undo", danger=True) as asking:
+        asking.show_command_line(undo_command_line(), enabled=False)
+        say = partial(_add_dialog_line, asking)
         try:
-            plan = make_plan(await read_situation(session.api, ref, "", say))
-            await Writer(session.api, plan, say).check()
+            plan = make_plan(await read_undo_state(session.api, ref, "", say))
+            await PlanWriter(session.api, plan, say).dry_run_plan()
         except WherryError as error:
-            asking.refuse(error)
+            asking.show_error(error)
             await asking.closed.wait()
             return
 
-        def agree(consent: Consent, is_ticked: bool) -> None:  # noqa: FBT001
+        def on_consent_change(consent: Consent, is_ticked: bool) -> None:  # noqa: FBT001
             (given.add if is_ticked else given.discard)(consent)
-            asking.show(line(), enabled=bool(plan.allowed(given)[0]))
+            asking.show_command_line(
+                undo_command_line(), enabled=bool(plan.filter_by_consents(given)[0])
+            )
 
-        _draw(plan)
-        for consent in plan.consents:
-            tick(report.RISKS[consent], partial(agree, consent))
-        asking.show(line(), enabled=bool(plan.allowed(given)[0]))
-        if await asking.confirmed():
+        _draw_plan(plan)
+        for consent in plan.required_consents:
+            checkbox(report.RISKS[consent], partial(on_consent_change, consent))
+        asking.show_command_line(
+            undo_command_line(), enabled=bool(plan.filter_by_consents(given)[0])
+        )
+        if await asking.wait_for_confirmation():
             # The page of a deleted object is left once that is back, which cancels its tasks.
             async with subject.writing:
-                await _perform(session, asking, plan, given)
+                await _execute_undo(session, asking, plan, given)
 
 
-def _say_in(asking: Prompt, line: str) -> None:
+def _add_dialog_line(asking: ConfirmationDialog, line: str) -> None:
     with asking.body:
         text(line, "w-muted", "p")
 
 
-async def _perform(session: Session, asking: Prompt, plan: Plan, given: set[Consent]) -> None:
-    steps, withheld = plan.allowed(given)
-    writer = Writer(session.api, plan, partial(_say_in, asking))
+async def _execute_undo(
+    session: ViewSession, asking: ConfirmationDialog, plan: UndoPlan, given: set[Consent]
+) -> None:
+    steps, withheld = plan.filter_by_consents(given)
+    writer = PlanWriter(session.api, plan, partial(_add_dialog_line, asking))
     try:
         await writer.perform(steps)
     except WherryError as error:
-        asking.refuse(error)
+        asking.show_error(error)
     else:
         left = plan.missing | withheld | writer.failed
         toast(f"{len(writer.done)} object(s) restored.", "waiting" if left else "fine")
@@ -95,30 +101,30 @@ async def _perform(session: Session, asking: Prompt, plan: Plan, given: set[Cons
             None, report.format_reasons("Not restored:", left, plan.situation.target)
         ):
             text(each.strip(), tag="p")
-    asking.disable()
+    asking.disable_confirm()
     await asking.closed.wait()
 
 
-def _draw(plan: Plan) -> None:
+def _draw_plan(plan: UndoPlan) -> None:
     situation, target = plan.situation, plan.situation.target
     text(report.headline(situation), tag="p")
     shown = sorted(plan.steps, key=lambda step: not step.risk)  # no risk is hidden by the limit
     limit = max(_MAX_STEPS, sum(bool(step.risk) for step in shown))
     for step in shown[:limit]:
-        text(f"{step.verb} {report.title_of(step.ref, target)}", "w-name", "p")
-        for note in report.notes_of(step, situation.now):
-            notice(note, broken=False)
+        text(f"{step.verb} {report.display_name(step.ref, target)}", "w-name", "p")
+        for note in report.step_notes(step, situation.now):
+            alert_box(note, broken=False)
         if (step.actual or len(shown) <= report.MAX_WHOLE) and (lines := report.step_diff(step)):
             if len(lines) > _MAX_LINES:
                 lines[_MAX_LINES:] = ["@@ wherry undo shows the rest"]
-            diff(lines)
+            diff_view(lines)
     if len(shown) > limit:
         text(f"and {len(shown) - limit:,} more, which --dry-run lists", "w-muted", "p")
     if not plan.steps:
         text("Nothing to do.", tag="p")
     if plan.risk:
-        notice(plan.risk.reason)
+        alert_box(plan.risk.reason)
     for ref, reason in list((plan.missing | plan.skipped).items())[:_MAX_STEPS]:
-        notice(f"{report.title_of(ref, target)}: {reason}", broken=ref in plan.missing)
+        alert_box(f"{report.display_name(ref, target)}: {reason}", broken=ref in plan.missing)
     if situation.burst:
-        notice(report.burst_hint(target, situation.burst), broken=False)
+        alert_box(report.deletion_burst_hint(target, situation.burst), broken=False)

@@ -23,8 +23,8 @@ from wherry.api.exchange import PatchType
 from wherry.api.kinds import POD, SECRET, Kind
 from wherry.client.rest import RestApi
 from wherry.dashboard.actions import plans
-from wherry.dashboard.actions.merge import difference, editable, merge_edit
-from wherry.dashboard.actions.plans import Plan, path_of
+from wherry.dashboard.actions.merge import merge_edit, without_server_fields, yaml_diff_lines
+from wherry.dashboard.actions.plans import ActionRequest, api_path
 from wherry.dashboard.secret import decode_values, hide_values
 
 MANAGER: Final = "wherry-dashboard"
@@ -36,7 +36,7 @@ Result = Literal["created", "configured", "unchanged", "refused", "conflict", "u
 
 
 @dataclass(slots=True)
-class Outcome:
+class ObjectWriteResult:
     """The result of a dashboard write, or of its dry run, for one object.
 
     Attributes:
@@ -61,7 +61,7 @@ class Outcome:
         return self.result in ("refused", "conflict")
 
 
-async def send(api: RestApi, plan: Plan, **query: str) -> tuple[Json, list[str]]:
+async def send_request(api: RestApi, plan: ActionRequest, **query: str) -> tuple[Json, list[str]]:
     """Send the request `plan`; return the response's JSON and its Warning headers' texts.
 
     Raises:
@@ -78,64 +78,68 @@ async def send(api: RestApi, plan: Plan, **query: str) -> tuple[Json, list[str]]
             api.stream(plan.method, path, body, headers=headers) as response,
         ):
             warnings = [value for name, value in response.headers if name.lower() == "warning"]
-            return orjson.loads(await response.read()), [*map(_warning, warnings)]
+            return orjson.loads(await response.read()), [*map(_parse_warning_header, warnings)]
     except (TimeoutError, orjson.JSONDecodeError) as error:
         raise UnavailableError(f"{api.config.server}: incomplete response") from error
 
 
-def _warning(header: str) -> str:
+def _parse_warning_header(header: str) -> str:
     return "Warning: " + re.sub(r"\\(.)", r"\1", header.partition('"')[2].removesuffix('"'))
 
 
-def _strict(*, dry_run: bool) -> dict[str, str]:
+def _strict_write_query(*, dry_run: bool) -> dict[str, str]:
     return {"fieldValidation": "Strict", "dryRun": "All" if dry_run else ""}
 
 
-async def _get(api: RestApi, kind: Kind, obj: Json) -> Json:
-    found: Json = orjson.loads(await api.request("GET", path_of(kind, obj)))
+async def _get_object(api: RestApi, kind: Kind, obj: Json) -> Json:
+    found: Json = orjson.loads(await api.request("GET", api_path(kind, obj)))
     return found
 
 
-def _outcome(kind: Kind, before: Json | None, after: Json, notes: Sequence[str]) -> Outcome:
-    diff = difference(before and editable(before), editable(after))
+def _build_write_result(
+    kind: Kind, before: Json | None, after: Json, notes: Sequence[str]
+) -> ObjectWriteResult:
+    diff = yaml_diff_lines(before and without_server_fields(before), without_server_fields(after))
     result: Result = "created" if before is None else "configured" if diff else "unchanged"
-    return Outcome(_title(after), result, diff, notes, kind, after)
+    return ObjectWriteResult(_kind_and_name(after), result, diff, notes, kind, after)
 
 
-def _title(obj: Json) -> str:
+def _kind_and_name(obj: Json) -> str:
     return f"{obj['kind']} {obj['metadata']['name']}"
 
 
-def as_edited(kind: Kind, obj: Json) -> Json:
+def to_editor_form(kind: Kind, obj: Json) -> Json:
     """Return `obj` as the editor shows it: a Secret's text values decoded into `stringData`."""
     return decode_values(obj) if kind == SECRET else obj
 
 
-async def edit(
+async def save_edit(
     api: RestApi, kind: Kind, read: Json, text: str, overwrite: Set[str], *, dry_run: bool
-) -> Outcome:
+) -> ObjectWriteResult:
     """Merge the edited YAML `text` into the current object and update it, retrying on 409.
 
     `read` is the object that the editor started from. A field that someone else has changed too
     stops the write, unless its conflict message is in `overwrite`.
     """
     for tries_left in reversed(range(_TRIES)):
-        current = as_edited(kind, await _get(api, kind, read))
-        merged, conflicts = merge_edit(as_edited(kind, read), text, current)
+        current = to_editor_form(kind, await _get_object(api, kind, read))
+        merged, conflicts = merge_edit(to_editor_form(kind, read), text, current)
         if not set(conflicts) <= overwrite:
-            diff = difference(editable(current), editable(merged))
-            return Outcome(_title(read), "conflict", diff, conflicts)
+            diff = yaml_diff_lines(without_server_fields(current), without_server_fields(merged))
+            return ObjectWriteResult(_kind_and_name(read), "conflict", diff, conflicts)
         try:
-            plan = Plan((), "PUT", path_of(kind, read), merged)
-            written, warnings = await send(api, plan, **_strict(dry_run=dry_run))
-            return _outcome(kind, current, as_edited(kind, written), warnings)
+            plan = ActionRequest((), "PUT", api_path(kind, read), merged)
+            written, warnings = await send_request(
+                api, plan, **_strict_write_query(dry_run=dry_run)
+            )
+            return _build_write_result(kind, current, to_editor_form(kind, written), warnings)
         except ConflictError:
             if not tries_left:
                 raise
     raise AssertionError
 
 
-async def deploy(
+async def deploy_objects(
     api: RestApi,
     objects: Sequence[Json],
     namespace: str,
@@ -143,7 +147,7 @@ async def deploy(
     dry_run: bool,
     create: bool = False,
     force: bool = False,
-) -> list[Outcome]:
+) -> list[ObjectWriteResult]:
     """Server-side apply `objects`, or POST them if `create`; return an outcome for each.
 
     An object that is refused does not stop the others.
@@ -153,46 +157,54 @@ async def deploy(
     """
     outcomes = []
     for index, given in enumerate(objects):
-        waits = any(_needs(given, namespace, earlier) for earlier in objects[:index])
+        waits = any(_depends_on(given, namespace, earlier) for earlier in objects[:index])
         try:
             kind = await _find_kind(api, given, patient=waits and not dry_run)
             meta = {key: value for key, value in given["metadata"].items() if key != "namespace"}
             if kind.namespaced:
                 meta["namespace"] = given["metadata"].get("namespace") or namespace
             obj = given | {"metadata": meta}
-            query = _strict(dry_run=dry_run) | ({"force": "true"} if force else {})
+            query = _strict_write_query(dry_run=dry_run) | ({"force": "true"} if force else {})
             outcomes.append(await (_create if create else _apply)(api, kind, obj, query))
         except StatusError as error:
             if dry_run and waits and isinstance(error, NotFoundError):
                 note = "The dry run cannot check this before its Namespace or CRD exists."
                 outcomes.append(
-                    Outcome(_title(given), "unchecked", difference(None, given), [note])
+                    ObjectWriteResult(
+                        _kind_and_name(given), "unchecked", yaml_diff_lines(None, given), [note]
+                    )
                 )
             else:
                 result: Result = "conflict" if isinstance(error, ConflictError) else "refused"
-                outcomes.append(Outcome(_title(given), result, notes=[error.message]))
+                outcomes.append(
+                    ObjectWriteResult(_kind_and_name(given), result, notes=[error.message])
+                )
     return outcomes
 
 
-async def _create(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> Outcome:
-    path = path_of(kind, {"metadata": obj["metadata"] | {"name": ""}})
-    return _outcome(kind, None, *await send(api, Plan((), "POST", path, obj), **query))
+async def _create(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> ObjectWriteResult:
+    path = api_path(kind, {"metadata": obj["metadata"] | {"name": ""}})
+    return _build_write_result(
+        kind, None, *await send_request(api, ActionRequest((), "POST", path, obj), **query)
+    )
 
 
-async def _apply(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> Outcome:
+async def _apply(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> ObjectWriteResult:
     before = None
     with suppress(NotFoundError):
-        before = await _get(api, kind, obj)
-    plan = Plan((), "PATCH", path_of(kind, obj), obj, PatchType.APPLY)
-    after, warnings = await send(api, plan, **query)
-    outcome = _outcome(kind, before, after, warnings)
+        before = await _get_object(api, kind, obj)
+    plan = ActionRequest((), "PATCH", api_path(kind, obj), obj, PatchType.APPLY)
+    after, warnings = await send_request(api, plan, **query)
+    outcome = _build_write_result(kind, before, after, warnings)
     if kind == SECRET and before and outcome.diff:  # the stored values are not the user's input
-        hidden = difference(editable(hide_values(before)), editable(hide_values(after)))
+        hidden = yaml_diff_lines(
+            without_server_fields(hide_values(before)), without_server_fields(hide_values(after))
+        )
         outcome.diff = hidden or ["@@ Values change; the tab Edit shows them @@"]
     return outcome
 
 
-def _needs(obj: Json, namespace: str, earlier: Json) -> bool:
+def _depends_on(obj: Json, namespace: str, earlier: Json) -> bool:
     """Tell whether `obj` depends on `earlier`: its Namespace, or a CRD of its API group."""
     name: str = earlier["metadata"]["name"]
     if earlier["kind"] == "CustomResourceDefinition":
@@ -220,13 +232,13 @@ async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:
     raise NotFoundError(f'no matches for kind "{obj["kind"]}" in version "{obj["apiVersion"]}"')
 
 
-async def pods_on(api: RestApi, node: str) -> list[plans.Drained]:
+async def list_pods_to_drain(api: RestApi, node: str) -> list[plans.DrainDecision]:
     """List the pods on `node`, each with the decision whether a drain evicts it."""
     found = await api.list(POD, fields=f"spec.nodeName={node}")
-    return [plans.drained(orjson.loads(item)) for item in found.items]
+    return [plans.decide_drain(orjson.loads(item)) for item in found.items]
 
 
-async def drain(
+async def drain_node(
     api: RestApi,
     kind: Kind,
     node: Json,
@@ -242,9 +254,9 @@ async def drain(
     Raises:
         BadRequestError: a pod needs one of kubectl's flags that is not in `flags`; none is evicted.
     """
-    await send(api, plans.cordon(kind, node, closed=True))
+    await send_request(api, plans.cordon_request(kind, node, closed=True))
     name = node["metadata"]["name"]
-    leaving = [each for each in await pods_on(api, name) if not each.stays]
+    leaving = [each for each in await list_pods_to_drain(api, name) if not each.stays]
     for each in leaving:
         if missing := [flag for flag in each.needs if flag not in flags]:
             pod = each.pod["metadata"]["name"]
@@ -255,12 +267,12 @@ async def drain(
         for uid in [uid for uid in left if uid not in evicted]:
             try:
                 with suppress(NotFoundError, ConflictError):  # gone, or replaced under its name
-                    await send(api, plans.evict(left[uid]))
+                    await send_request(api, plans.eviction_request(left[uid]))
                 evicted.add(uid)
                 tell(left[uid], "terminating")
             except TooManyRequestsError as error:
                 tell(left[uid], error.message)
-        present = {each.pod["metadata"]["uid"] for each in await pods_on(api, name)}
+        present = {each.pod["metadata"]["uid"] for each in await list_pods_to_drain(api, name)}
         for uid in [uid for uid in left if uid not in present]:
             tell(left.pop(uid), "evicted")
         await asyncio.sleep(retry_s if left else 0)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 
-def columns(calls: Iterable[tuple[str, str]]) -> list[list[str]]:
+def arrange_in_columns(calls: Iterable[tuple[str, str]]) -> list[list[str]]:
     """Arrange the names in (caller, callee) pairs into columns, callers left of callees.
 
     In a cycle, the call that closes it points backwards.

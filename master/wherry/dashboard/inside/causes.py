@@ -18,7 +18,7 @@ QUIET_S: Final = 120.0
 _ACCOUNT: Final = "system:serviceaccount:"
 
 
-def actor(change: Change) -> tuple[Actor, str]:
+def classify_author(change: Change) -> tuple[Actor, str]:
     """Classify a change's author as user, controller, scheduler or agent; add a display name."""
     who = change.impersonated or change.user
     if who == "system:kube-scheduler":
@@ -34,7 +34,7 @@ def actor(change: Change) -> tuple[Actor, str]:
     return ("controller" if is_operator else "user"), who.removeprefix(_ACCOUNT)
 
 
-def commands(changes: Sequence[Change]) -> list[list[Change]]:
+def group_into_commands(changes: Sequence[Change]) -> list[list[Change]]:
     """Group the changes made by users into commands, and return the newest command first.
 
     A command is one user's writes to different objects in quick succession, as by `kubectl apply`.
@@ -42,7 +42,7 @@ def commands(changes: Sequence[Change]) -> list[list[Change]]:
     found: list[list[Change]] = []
     last_of: dict[str, list[Change]] = {}
     for change in changes:
-        kind, who = actor(change)
+        kind, who = classify_author(change)
         if kind == "user" and not change.found:
             last = last_of.get(who)
             near = last and change.time - last[-1].time < TOGETHER_S
@@ -53,7 +53,7 @@ def commands(changes: Sequence[Change]) -> list[list[Change]]:
     return found[::-1]
 
 
-def consequences(command: Sequence[Change], changes: Sequence[Change]) -> list[Change]:
+def changes_caused_by(command: Sequence[Change], changes: Sequence[Change]) -> list[Change]:
     """Return a user's writes (`command`) and the `changes` they caused, in revision order."""
     own = {change.revision for change in command}
     roots = {change.uid for change in command}
@@ -62,21 +62,21 @@ def consequences(command: Sequence[Change], changes: Sequence[Change]) -> list[C
     for change in changes:
         if change.revision in own:
             found.append(change)
-        elif found and not change.found and roots.intersection(_lineage(change.uid, owners)):
-            if actor(change)[0] == "user" or change.time - found[-1].time > QUIET_S:
+        elif found and not change.found and roots.intersection(_owner_chain(change.uid, owners)):
+            if classify_author(change)[0] == "user" or change.time - found[-1].time > QUIET_S:
                 break
             found.append(change)
     return found
 
 
-def _lineage(uid: str, owners: dict[str, str]) -> Iterator[str]:
+def _owner_chain(uid: str, owners: dict[str, str]) -> Iterator[str]:
     for _ in range(10):  # owners may form a circle
         yield uid
         if not (uid := owners.get(uid, "")):
             return
 
 
-def describe(change: Change, obj: Json | None) -> str:
+def describe_change(change: Change, obj: Json | None) -> str:
     """Return a short phrase for a recorded change, such as `scaled to 3`.
 
     `obj` is the object after the change, or None if it was not read.
@@ -93,20 +93,20 @@ def describe(change: Change, obj: Json | None) -> str:
         return f"bound to {spec.get('nodeName', 'a node')}"
     if "spec.replicas" in change.fields and "replicas" in spec:
         return f"scaled to {spec['replicas']}"
-    status = _status(change, obj) if obj and change.subresource == "status" else ""
+    status = _describe_status_change(change, obj) if obj and change.subresource == "status" else ""
     return status or ", ".join(change.fields[:3]) or "changed"
 
 
-def _status(change: Change, obj: Json) -> str:
+def _describe_status_change(change: Change, obj: Json) -> str:
     status = obj.get("status") or {}
     if (change.api_version, change.kind) == ("v1", "Pod"):
-        return _pod_status(status)
+        return _describe_pod_status(status)
     if change.api_version == "apps/v1" and "replicas" in obj["spec"]:
         return f"status: {status.get('readyReplicas', 0)} of {status.get('replicas', 0)} pods ready"
     return ""
 
 
-def _pod_status(status: Json) -> str:
+def _describe_pod_status(status: Json) -> str:
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
     if conditions.get("PodScheduled", {}).get("status") == "False":
         return f"no node: {conditions['PodScheduled'].get('message', '')}"

@@ -9,14 +9,14 @@ Tone = Literal["fine", "waiting", "broken", "plain"]
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class RaftEvent:
     """A message about a Raft event, such as an election, noticed between two polls of `/raft`."""
 
     state: Tone
     text: str
 
 
-def role(member: Member, raft: Raft) -> tuple[Tone, str]:
+def role_badge(member: Member, raft: Raft) -> tuple[Tone, str]:
     """Return the colour tone and label of a Raft member's role, such as Leader or Down."""
     if member.problem:
         return "broken", "Down"
@@ -27,7 +27,7 @@ def role(member: Member, raft: Raft) -> tuple[Tone, str]:
     return ("plain", "Follower") if member.leader else ("waiting", "No leader")
 
 
-def quorum(raft: Raft) -> tuple[Tone, str]:
+def describe_quorum(raft: Raft) -> tuple[Tone, str]:
     """Return a tone and a sentence on whether Raft has a quorum, and how many may still fail."""
     voters = [member for member in raft.members if not member.learner]
     up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
@@ -40,18 +40,18 @@ def quorum(raft: Raft) -> tuple[Tone, str]:
     return "fine" if up == len(voters) else "waiting", f"{count} {spare}"
 
 
-def news(before: Raft | None, now: Raft) -> list[News]:
+def detect_raft_events(before: Raft | None, now: Raft) -> list[RaftEvent]:
     """Return messages for members that failed or came back, then for a change of leader."""
     was = {member.name: member.problem for member in before.members} if before else {}
     told = [
-        News("broken", f"{member.name} does not answer")
+        RaftEvent("broken", f"{member.name} does not answer")
         if member.problem
-        else News("fine", f"{member.name} answers again")
+        else RaftEvent("fine", f"{member.name} answers again")
         for member in now.members
         if bool(member.problem) != bool(was.get(member.name))
     ]
     if now.leader and (not before or (before.leader, before.term) != (now.leader, now.term)):
-        told.append(News("fine", f"{now.leader} is the leader in term {now.term}"))
+        told.append(RaftEvent("fine", f"{now.leader} is the leader in term {now.term}"))
     elif not now.leader and (not before or before.leader):
-        told.append(News("waiting", "There is no leader"))
+        told.append(RaftEvent("waiting", "There is no leader"))
     return told

@@ -12,50 +12,67 @@ from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.history import Member, Raft
 from wherry.api.kinds import LEASE
 from wherry.client import history
-from wherry.dashboard.extension import Page
-from wherry.dashboard.inside.elections import News, news, quorum, role
-from wherry.dashboard.session import Session
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.inside.elections import (
+    RaftEvent,
+    describe_quorum,
+    detect_raft_events,
+    role_badge,
+)
+from wherry.dashboard.session import ViewSession
 from wherry.dashboard.source import PASSING
-from wherry.dashboard.widgets import badge, box, card, facts, heading, icon, state, text, tone_icon
+from wherry.dashboard.widgets import (
+    badge,
+    box,
+    card,
+    definition_list,
+    heading,
+    icon,
+    placeholder,
+    text,
+    tone_icon,
+)
 
 POLL_S: Final = 0.5
 _LEASES: Final = {"kube-scheduler": "Scheduler", "kube-controller-manager": "Controller manager"}
 
 
-async def _masters(session: Session) -> None:
+async def _show_masters_page(session: ViewSession) -> None:
     with heading("Masters"):
         pass
     now = await history.raft(session.api)
     if now is None:
         detail = "Its store is etcd or in memory, or it is another Kubernetes."
-        state("lan", "This cluster does not show its store's members", detail)
+        placeholder("lan", "This cluster does not show its store's members", detail)
         return
     summary, members = box("w-row w-quorum", role="status"), box("w-members")
     with box("w-columns"):
         with card("Elections and failures", "since this page was opened") as journal:
             pass
         with card("Other leaders", "by a Lease in kube-system") as leaders:
-            session.spawn(_leases(session, leaders))
-    seen: deque[tuple[float, News]] = deque(maxlen=30)
+            session.spawn(_show_leases(session, leaders))
+    seen: deque[tuple[float, RaftEvent]] = deque(maxlen=30)
     before: Raft | None = None
     server = ""
     while True:
         if (now, session.api.config.server) != (before, server):
-            told = news(before, now)
+            told = detect_raft_events(before, now)
             if server not in ("", session.api.config.server):
-                told.append(News("waiting", f"The dashboard uses {session.api.config.server} now"))
+                told.append(
+                    RaftEvent("waiting", f"The dashboard uses {session.api.config.server} now")
+                )
             seen.extendleft((session.now, each) for each in told)
             before, server = now, session.api.config.server
             with summary.clear():
-                tone, sentence = quorum(now)
+                tone, sentence = describe_quorum(now)
                 tone_icon(tone)
                 text(sentence)
             with members.clear():
                 for member in now.members:
-                    _member(member, now, server)
+                    _draw_member(member, now, server)
             if told:
                 with journal.clear():
-                    _journal(seen)
+                    _draw_raft_events(seen)
         await asyncio.sleep(POLL_S)
         try:
             now = await history.raft(session.api) or now
@@ -64,8 +81,8 @@ async def _masters(session: Session) -> None:
             members.classes("w-stale")
 
 
-def _member(member: Member, raft: Raft, server: str) -> None:
-    tone, word = role(member, raft)
+def _draw_member(member: Member, raft: Raft, server: str) -> None:
+    tone, word = role_badge(member, raft)
     with box(f"w-card w-member w-member-{word.split()[0].lower()}", "section"):
         with box("w-row"):
             icon("dns", "w-muted")
@@ -84,7 +101,7 @@ def _member(member: Member, raft: Raft, server: str) -> None:
                     text(f"{value:,}", "w-amount", "dd")
 
 
-def _journal(seen: deque[tuple[float, News]]) -> None:
+def _draw_raft_events(seen: deque[tuple[float, RaftEvent]]) -> None:
     for time, each in seen:
         with box("w-news"):
             text(f"{datetime.fromtimestamp(time).astimezone():%H:%M:%S}", "w-muted w-mono")
@@ -92,7 +109,7 @@ def _journal(seen: deque[tuple[float, News]]) -> None:
             text(each.text)
 
 
-async def _leases(session: Session, place: ui.element) -> None:
+async def _show_leases(session: ViewSession, place: ui.element) -> None:
     shown = None
     while True:
         try:
@@ -105,17 +122,22 @@ async def _leases(session: Session, place: ui.element) -> None:
         if holders != shown:
             shown = holders
             with place.clear():
-                facts(zip(_LEASES.values(), holders, strict=False))
+                definition_list(zip(_LEASES.values(), holders, strict=False))
         await asyncio.sleep(2)
 
 
-async def _has_members(session: Session) -> bool:
+async def _has_raft_members(session: ViewSession) -> bool:
     try:
         return await history.raft(session.api) is not None
     except ForbiddenError:
         return False
 
 
-MASTERS: Final = Page(
-    "/inside/masters", "Masters", "how_to_vote", _masters, group="Inside", allowed=_has_members
+MASTERS: Final = DashboardPage(
+    "/inside/masters",
+    "Masters",
+    "how_to_vote",
+    _show_masters_page,
+    group="Inside",
+    allowed=_has_raft_members,
 )

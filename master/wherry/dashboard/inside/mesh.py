@@ -15,15 +15,15 @@ from nicegui import ui
 from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import POD, POD_TEMPLATE
 from wherry.api.objects import ObjectMeta
-from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.controls import notice
-from wherry.dashboard.extension import Page
-from wherry.dashboard.inside.call_graph import columns
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Tone, box, card, heading, state, table, text
+from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.controls import alert_box
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.inside.call_graph import arrange_in_columns
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import Tone, box, card, heading, placeholder, table, text
 
 if TYPE_CHECKING:
-    from wherry.addons.mesh.graph import Edge, Reading
+    from wherry.addons.mesh.graph import MetricsScrape, TrafficEdge
 
 PERIOD_S: Final = 5.0
 MAX_PODS: Final = 100
@@ -36,54 +36,56 @@ _SIDECARS: Final = "wherry.io/sidecar=true"
 _WIDTH, _HEIGHT, _COLUMN, _ROW, _TRACK, _MARGIN = 150, 44, 270, 76, 20, 36
 
 
-async def _mesh(session: Session) -> None:
-    from wherry.addons.mesh.graph import edges  # loaded only where the add-on is used
+async def _show_mesh_page(session: ViewSession) -> None:
+    from wherry.addons.mesh.graph import (
+        compute_traffic_edges,  # loaded only where the add-on is used
+    )
 
     window_s = (_READINGS - 1) * PERIOD_S
     with heading("Who calls whom", f"as the callers' sidecars count, over up to {window_s:g} s"):
         pass
-    if not (_has_kinds(session.cluster) and await _is_on(session)):
-        state("hub", "The mesh is off", "Start the cluster with --enable mesh.")
+    if not (_serves_mesh_kinds(session.cluster) and await _is_mesh_enabled(session)):
+        placeholder("hub", "The mesh is off", "Start the cluster with --enable mesh.")
         return
     picture = box("w-card w-calls")  # outlasts each drawing, and so keeps its scroll position
     place = box("w-stack w-calls-page")
-    readings: dict[str, deque[Reading]] = {}
+    readings: dict[str, deque[MetricsScrape]] = {}
     while True:
         listed = await session.list(
             POD, session.namespace, labels=_SIDECARS, fields="status.phase=Running"
         )
         pods = [msgspec.convert(pod["metadata"], ObjectMeta) for pod in listed[:MAX_PODS]]
         readings = {pod.uid: readings.get(pod.uid) or deque(maxlen=_READINGS) for pod in pods}
-        problems = await _read(session, pods, readings)
+        problems = await _scrape_sidecars(session, pods, readings)
         if len(listed) > MAX_PODS:
             problems.insert(0, f"{MAX_PODS} of {len(listed)} pods are read: choose a namespace.")
         pairs = [(each[0], each[-1]) for each in readings.values() if len(each) > 1]
         picture.clear()
         with place.clear():
             for problem in problems[:3]:
-                notice(problem, broken=False)
-            if calls := edges(pairs):
-                _show(calls, picture)
+                alert_box(problem, broken=False)
+            if calls := compute_traffic_edges(pairs):
+                _show_calls(calls, picture)
             elif not pods:
                 advice = "Label a namespace istio-injection=enabled, and restart its pods."
-                state("hub", "No pod has a sidecar", advice)
+                placeholder("hub", "No pod has a sidecar", advice)
             elif pairs:
-                state("hub", "No calls yet", "Calls appear here as the sidecars count them.")
+                placeholder("hub", "No calls yet", "Calls appear here as the sidecars count them.")
             elif not problems:
-                state("hourglass_empty", "Measuring", "A rate needs two readings.")
+                placeholder("hourglass_empty", "Measuring", "A rate needs two readings.")
         await asyncio.sleep(PERIOD_S if pairs or problems or not pods else 1)
 
 
-async def _read(
-    session: Session, pods: Sequence[ObjectMeta], readings: dict[str, "deque[Reading]"]
+async def _scrape_sidecars(
+    session: ViewSession, pods: Sequence[ObjectMeta], readings: dict[str, "deque[MetricsScrape]"]
 ) -> list[str]:
     """Scrape each pod's sidecar metrics into `readings`; return a message for each failure."""
-    from wherry.addons.mesh.graph import metrics_path, read
+    from wherry.addons.mesh.graph import metrics_path, parse_scrape
 
     problems: list[str] = []
     turns = asyncio.Semaphore(8)
 
-    async def one(pod: ObjectMeta) -> None:
+    async def scrape_pod(pod: ObjectMeta) -> None:
         try:
             async with turns, asyncio.timeout(2 * PERIOD_S):
                 path, headers = metrics_path(pod), {"Accept": "text/plain"}
@@ -91,33 +93,33 @@ async def _read(
                     "GET", path, headers=headers, most_bytes=_ANSWER_BYTES
                 )
             now = session.cluster.clock.monotonic()
-            readings[pod.uid].append(read(pod, raw.decode(errors="replace"), now))
+            readings[pod.uid].append(parse_scrape(pod, raw.decode(errors="replace"), now))
         except (WherryError, ValueError, TimeoutError) as error:
             readings[pod.uid].clear()
             problems.append(f"Calls of pod {pod.name} are missing: {str(error) or 'no answer'}")
 
     async with asyncio.TaskGroup() as tasks:
         for pod in pods:
-            tasks.create_task(one(pod))
+            tasks.create_task(scrape_pod(pod))
     return sorted(problems)
 
 
-def _tone(errors: float) -> Tone:
+def _error_rate_tone(errors: float) -> Tone:
     return "broken" if errors >= 0.05 else "waiting" if errors > 0 else "plain"
 
 
-def _rate(per_s: float) -> str:
+def _format_rate(per_s: float) -> str:
     return f"{per_s:,.{1 if 0 < per_s < 100 else 0}f}"
 
 
-def _time(ms: float | None) -> str:
-    return "" if ms is None else f"{_rate(ms)} ms"
+def _format_latency(ms: float | None) -> str:
+    return "" if ms is None else f"{_format_rate(ms)} ms"
 
 
-def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
+def _show_calls(calls: Sequence["TrafficEdge"], picture: ui.element) -> None:
     busiest = sorted(calls, key=lambda call: -call.requests_per_s - call.connections_per_s)
     with picture:
-        _picture(busiest[:MAX_DRAWN])
+        _draw_call_graph(busiest[:MAX_DRAWN])
     shown = set(busiest[:MAX_ROWS])
     with card("Calls", f"the busiest {MAX_ROWS}" if len(calls) > MAX_ROWS else "", flush=True):
         table(
@@ -134,15 +136,15 @@ def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
                 (
                     call.caller,
                     f"{call.callee} ({call.subset})" if call.subset else call.callee,
-                    _rate(call.requests_per_s),
+                    _format_rate(call.requests_per_s),
                     partial(
                         text,
                         f"{call.errors:.1%}" if call.requests_per_s else "",
-                        f"w-{_tone(call.errors)}",
+                        f"w-{_error_rate_tone(call.errors)}",
                     ),
-                    _time(call.median_ms),
-                    _time(call.p99_ms),
-                    _rate(call.connections_per_s),
+                    _format_latency(call.median_ms),
+                    _format_latency(call.p99_ms),
+                    _format_rate(call.connections_per_s),
                 )
                 for call in calls
                 if call in shown
@@ -150,13 +152,13 @@ def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
         )
 
 
-def _picture(calls: Sequence["Edge"]) -> None:
+def _draw_call_graph(calls: Sequence["TrafficEdge"]) -> None:
     """Draw the mesh's call graph as SVG, with a box for each caller and callee.
 
     An arrow that does not lead to the next column is routed above all boxes.
     """
     pairs = sorted({(call.caller, call.callee) for call in calls})
-    laid_out = columns(pairs)
+    laid_out = arrange_in_columns(pairs)
     column_of = {name: x for x, column in enumerate(laid_out) for name in column}
     far = [pair for pair in pairs if column_of[pair[1]] != column_of[pair[0]] + 1]
     rows, top = max(map(len, laid_out)), 16 + len(far) * _TRACK
@@ -171,23 +173,23 @@ def _picture(calls: Sequence["Edge"]) -> None:
         for pair in pairs:
             subsets = [call for call in calls if (call.caller, call.callee) == pair]
             track = 16 + far.index(pair) * _TRACK if pair in far else None
-            _arrow(at[pair[0]], at[pair[1]], track, subsets)
+            _draw_arrow(at[pair[0]], at[pair[1]], track, subsets)
         for whole, (x, y) in at.items():
             name, _, namespace = whole.rpartition(".") if "." in whole else (whole, "", "")
             box("w-call-node", "rect", x=x, y=y, width=_WIDTH, height=_HEIGHT, rx=8)
-            text(_short(name), "w-call-name", "text", x=x + 12, y=y + 19)
-            text(_short(namespace), "w-call-note", "text", x=x + 12, y=y + 35)
+            text(_truncate_name(name), "w-call-name", "text", x=x + 12, y=y + 19)
+            text(_truncate_name(namespace), "w-call-note", "text", x=x + 12, y=y + 35)
 
 
-def _short(name: str) -> str:
+def _truncate_name(name: str) -> str:
     return name if len(name) <= 19 else f"{name[:18]}…"
 
 
-def _arrow(
+def _draw_arrow(
     start: tuple[float, float],
     end: tuple[float, float],
     track: float | None,
-    calls: Sequence["Edge"],
+    calls: Sequence["TrafficEdge"],
 ) -> None:
     requests = sum(call.requests_per_s for call in calls)
     connections = sum(call.connections_per_s for call in calls)
@@ -200,23 +202,23 @@ def _arrow(
         )
         curve += f" H{x2 - (70 if x2 > x1 else 0)} C{x2 - 40},{track} {x2 - 40},{y2} {x2 - 7},{y2}"
     idle = "" if requests or connections else " w-call-idle"
-    with box(f"w-call w-{_tone(errors)}{idle}", "g"):
+    with box(f"w-call w-{_error_rate_tone(errors)}{idle}", "g"):
         box(tag="path", d=curve)
         box(tag="polygon", points=f"{x2},{y2} {x2 - 8},{y2 - 4} {x2 - 8},{y2 + 4}")
         label = (
-            f"{_rate(connections)} conn/s"
+            f"{_format_rate(connections)} conn/s"
             if connections and not requests
-            else f"{_rate(requests)}/s"
+            else f"{_format_rate(requests)}/s"
         )
         label += f" · {errors:.0%} errors" if errors else ""
         text(label, tag="text", x=(x1 + x2) / 2, y=(track or (y1 + y2) / 2) + 4)
 
 
-def _has_kinds(cluster: Cluster) -> bool:
+def _serves_mesh_kinds(cluster: ClusterConnection) -> bool:
     return "peerauthentications.security.istio.io" in cluster.kinds
 
 
-async def _is_on(session: Session) -> bool:
+async def _is_mesh_enabled(session: ViewSession) -> bool:
     """Tell whether Wherry's mesh add-on is enabled, by looking for its sidecar PodTemplate.
 
     The CRDs alone do not tell, because Istio itself defines the same kinds.
@@ -231,10 +233,18 @@ async def _is_on(session: Session) -> bool:
     return True
 
 
-async def _is_offered(session: Session) -> bool:
-    return await session.may("get", POD, session.namespace, "proxy") and await _is_on(session)
+async def _should_offer_page(session: ViewSession) -> bool:
+    return await session.is_allowed(
+        "get", POD, session.namespace, "proxy"
+    ) and await _is_mesh_enabled(session)
 
 
-MESH: Final = Page(
-    "/mesh", "Mesh", "hub", _mesh, "Network", offered=_has_kinds, allowed=_is_offered
+MESH: Final = DashboardPage(
+    "/mesh",
+    "Mesh",
+    "hub",
+    _show_mesh_page,
+    "Network",
+    offered=_serves_mesh_kinds,
+    allowed=_should_offer_page,
 )

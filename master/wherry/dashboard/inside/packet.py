@@ -9,23 +9,23 @@ from wherry.api import Json
 from wherry.api.errors import BadRequestError, WherryError
 from wherry.api.kinds import POD, SERVICE, Kind
 from wherry.control.explanation import Ref, Step
-from wherry.dashboard.actions.plans import command_line
-from wherry.dashboard.controls import choice, labelled
-from wherry.dashboard.extension import Page
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import OBJECTS, Query
+from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.controls import dropdown, labelled_input
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.source import OBJECTS, ListQuery
 from wherry.dashboard.widgets import (
     box,
-    command,
-    failure,
+    copyable_command,
+    error_placeholder,
     heading,
     icon,
     link,
-    state,
+    placeholder,
     text,
     tone_icon,
 )
-from wherry.explain.packet.path import Path, follow
+from wherry.explain.packet.path import ConnectionTrace, trace_connection
 
 _STAGES: Final = {
     "client": ("Client", "output"),
@@ -38,35 +38,42 @@ _STAGES: Final = {
 }
 
 
-async def _some(session: Session, kind: Kind) -> list[Json]:
+async def _list_first_page(session: ViewSession, kind: Kind) -> list[Json]:
     """Return the first page of `kind` in the chosen namespace, which is enough for a menu."""
-    pages = session.source.pages(Query(kind, session.namespace, accept=OBJECTS))
+    pages = session.source.list_pages(ListQuery(kind, session.namespace, accept=OBJECTS))
     try:
         return (await anext(pages)).get("items") or []
     finally:
         await pages.aclose()
 
 
-def _key(obj: Json) -> str:
+def _object_key(obj: Json) -> str:
     return "{namespace}/{name}".format_map(obj["metadata"])
 
 
-async def _packet(session: Session) -> None:
+async def _show_packet_page(session: ViewSession) -> None:
     with heading(
         "The path of a packet", "through DNS, the Service's rules, policies and the overlay"
     ):
         pass
-    pods = [pod for pod in await _some(session, POD) if pod.get("status", {}).get("podIP")]
+    pods = [
+        pod for pod in await _list_first_page(session, POD) if pod.get("status", {}).get("podIP")
+    ]
     if not pods:
-        state("route", "No pod has an address", "A packet's path begins in a running pod.")
+        placeholder("route", "No pod has an address", "A packet's path begins in a running pod.")
         return
-    services = sorted(await _some(session, SERVICE), key=lambda s: _key(s) == "default/kubernetes")
-    sources = [_key(pod) for pod in pods]
+    services = sorted(
+        await _list_first_page(session, SERVICE),
+        key=lambda s: _object_key(s) == "default/kubernetes",
+    )
+    sources = [_object_key(pod) for pod in pods]
     targets = [
-        f"svc/{_key(s)}:{port['port']}" for s in services for port in s["spec"].get("ports", ())
+        f"svc/{_object_key(s)}:{port['port']}"
+        for s in services
+        for port in s["spec"].get("ports", ())
     ]
     targets += [
-        f"pod/{_key(pod)}:{port['containerPort']}"
+        f"pod/{_object_key(pod)}:{port['containerPort']}"
         for pod in pods
         for container in pod["spec"]["containers"]
         for port in container.get("ports") or ()
@@ -74,34 +81,36 @@ async def _packet(session: Session) -> None:
     query = session.place.query
     source, target = query.get("from", sources[0]), query.get("to", targets[0] if targets else "")
 
-    def change(name: str, value: str) -> None:
+    def on_input_change(name: str, value: str) -> None:
         if value:
-            session.go(session.place.changed(**{name: value}).url)
+            session.navigate(session.place.with_query(**{name: value}).url)
 
     with box("w-ends"):
         for label, name, value, known in (
             ("From the pod", "from", source, sources),
             ("To", "to", target, targets),
         ):
-            with labelled(label):
+            with labelled_input(label):
                 options = {each: each for each in (value, *known) if each}
-                choice(label, options, value, partial(change, name), typed=True)
+                dropdown(label, options, value, partial(on_input_change, name), typed=True)
     try:
-        client, server, port = _ends(source, target)
-        path = await session.read(lambda reader: follow(reader, client, server, port))
+        client, server, port = _parse_connection_ends(source, target)
+        path = await session.run_explainer(
+            lambda reader: trace_connection(reader, client, server, port)
+        )
     except WherryError as error:
-        failure(error)
+        error_placeholder(error)
         return
-    _picture(session, path)
+    _draw_path(session, path)
     text("The rules are those that the nodes would write, not read from their kernels.", "w-muted")
     words = ["why", "-n", client.namespace, "--from", str(client)]
     words += ["--to", f"{server}:{port}".removesuffix(":")]
     if isinstance(server, Ref) and server.namespace != client.namespace:
         words += ["--to-namespace", server.namespace]
-    command(command_line(session.cluster.flags, words, program="wherry"))
+    copyable_command(format_command_line(session.cluster.flags, words, program="wherry"))
 
 
-def _ends(source: str, target: str) -> tuple[Ref, Ref | str, str]:
+def _parse_connection_ends(source: str, target: str) -> tuple[Ref, Ref | str, str]:
     """Parse the Packet page's two inputs into (client pod, server, port).
 
     `source` is `NAMESPACE/POD`. `target` is `svc/NAMESPACE/NAME:PORT`, `pod/NAMESPACE/NAME:PORT` or
@@ -121,13 +130,13 @@ def _ends(source: str, target: str) -> tuple[Ref, Ref | str, str]:
     return Ref(POD, pod, namespace), server, port if colon else ""
 
 
-def _picture(session: Session, path: Path) -> None:
+def _draw_path(session: ViewSession, path: ConnectionTrace) -> None:
     with box("w-card w-path", "section"):
         with box("w-toolbar", role="status"):
             tone_icon(path.state)
             text(path.summary, "w-grow")
         with box("w-path-body"):
-            _chain(session, [step for step in path.steps if not step.endpoint])
+            _draw_steps(session, [step for step in path.steps if not step.endpoint])
             branches = [
                 list(steps) for end, steps in groupby(path.steps, lambda s: s.endpoint) if end
             ]
@@ -135,10 +144,10 @@ def _picture(session: Session, path: Path) -> None:
                 for steps in branches:
                     with box("w-fork"):
                         text(f"{steps[0].share:.0%} to {steps[0].endpoint}", "w-fork-share w-mono")
-                        _chain(session, steps)
+                        _draw_steps(session, steps)
 
 
-def _chain(session: Session, steps: Sequence[Step]) -> None:
+def _draw_steps(session: ViewSession, steps: Sequence[Step]) -> None:
     with box("w-chain", "ol"):
         for step in steps:
             title, symbol = _STAGES.get(step.stage, (step.stage.capitalize(), "hub"))
@@ -151,14 +160,14 @@ def _chain(session: Session, steps: Sequence[Step]) -> None:
                     text(step.text)
                     if step.helps:
                         text(step.helps, "w-hop-help")
-                    _details(session, step)
+                    _draw_step_details(session, step)
 
 
-def _details(session: Session, step: Step) -> None:
+def _draw_step_details(session: ViewSession, step: Step) -> None:
     if step.objects:
         with box("w-row"):
             for ref in step.objects:
-                link(str(ref), session.url_of(ref.kind, ref.name, ref.namespace))
+                link(str(ref), session.object_url(ref.kind, ref.name, ref.namespace))
     if step.rules:
         with box(tag="details"):
             text(
@@ -169,4 +178,6 @@ def _details(session: Session, step: Step) -> None:
             text("\n".join(step.rules), tag="pre")
 
 
-PACKET: Final = Page("/inside/packet", "Packet", "route", _packet, group="Inside", past=True)
+PACKET: Final = DashboardPage(
+    "/inside/packet", "Packet", "route", _show_packet_page, group="Inside", past=True
+)

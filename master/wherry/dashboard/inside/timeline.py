@@ -14,10 +14,15 @@ from wherry.api.history import Change
 from wherry.api.kinds import Kind
 from wherry.api.times import format_micro_time
 from wherry.client import history
-from wherry.dashboard.extension import Page
-from wherry.dashboard.inside.causes import actor, commands, consequences, describe
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, card, heading, link, state, text
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.inside.causes import (
+    changes_caused_by,
+    classify_author,
+    describe_change,
+    group_into_commands,
+)
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, card, heading, link, placeholder, text
 
 MAX_CHANGES: Final = 20_000
 MAX_COMMANDS: Final = 30
@@ -31,7 +36,7 @@ _LANES: Final = {
 }
 
 
-async def _between(session: Session, since: float, until: float) -> list[Change] | None:
+async def _changes_between(session: ViewSession, since: float, until: float) -> list[Change] | None:
     """Return the recorded changes from `since` to `until`, Events aside; None if too many."""
     found: list[Change] = []
     token = ""
@@ -45,7 +50,9 @@ async def _between(session: Session, since: float, until: float) -> list[Change]
     return None
 
 
-async def _recent(session: Session, recorded_since: float, until: float) -> list[Change]:
+async def _recent_changes(
+    session: ViewSession, recorded_since: float, until: float
+) -> list[Change]:
     """Return the recorded changes before `until`, in revision order.
 
     History is read backwards until it holds `MAX_COMMANDS` user commands or too many changes.
@@ -54,57 +61,59 @@ async def _recent(session: Session, recorded_since: float, until: float) -> list
     end = until
     for window_s in _WINDOWS_S:
         start = max(until - window_s, recorded_since)
-        earlier = await _between(session, start, end) if start < end else None
+        earlier = await _changes_between(session, start, end) if start < end else None
         if earlier is None or len(known) + len(earlier) > MAX_CHANGES:
             break
         known, end = {change.revision: change for change in earlier} | known, start
-        if len(commands(list(known.values()))) >= MAX_COMMANDS:
+        if len(group_into_commands(list(known.values()))) >= MAX_COMMANDS:
             break
     return [known[revision] for revision in sorted(known)]
 
 
-async def _timeline(session: Session) -> None:
+async def _show_timeline_page(session: ViewSession) -> None:
     with heading("The path of an apply", "from a user's write to running pods"):
         pass
     recorded = await history.span(session.api)
     if recorded is None:
-        state("history", "This cluster records no history", "The timeline is drawn from it.")
+        placeholder("history", "This cluster records no history", "The timeline is drawn from it.")
         return
     until = session.at or recorded.until
-    changes = await _recent(session, recorded.since, until)
+    changes = await _recent_changes(session, recorded.since, until)
     place, objects, drawn = box("w-timeline-page"), dict[int, Json | None](), None
     while True:
-        given = commands(changes)[:MAX_COMMANDS]
+        given = group_into_commands(changes)[:MAX_COMMANDS]
         wanted = session.place.query.get("write")
         chosen = next((c for c in given if str(c[0].revision) == wanted), given[0] if given else [])
-        steps = consequences(chosen, changes)
+        steps = changes_caused_by(chosen, changes)
         if (now := ([c[-1].revision for c in given], len(steps))) != drawn:
             drawn = now
-            objects = await _objects(session, steps[:MAX_STEPS], objects)
+            objects = await _fetch_object_versions(session, steps[:MAX_STEPS], objects)
             with place.clear():
                 if given:
-                    _commands(session, given, chosen)
-                    _steps(session, steps, objects)
+                    _draw_commands(session, given, chosen)
+                    _draw_steps(session, steps, objects)
                 else:
-                    state("timeline", "No recent writes by users", "Deploy something, and watch.")
+                    placeholder(
+                        "timeline", "No recent writes by users", "Deploy something, and watch."
+                    )
         if session.at is not None:
             return
         await asyncio.sleep(1)
         last, since = (changes[-1].revision, changes[-1].time) if changes else (0, until)
-        new = await _between(session, since, 0)
+        new = await _changes_between(session, since, 0)
         if new is None:
-            changes = await _recent(session, recorded.since, until := session.now)
+            changes = await _recent_changes(session, recorded.since, until := session.now)
         else:
             changes = [*changes, *(each for each in new if each.revision > last)][-MAX_CHANGES:]
 
 
-def _kind(change: Change) -> Kind:
+def _kind_of_change(change: Change) -> Kind:
     group, _, version = change.api_version.rpartition("/")
     return Kind(group, version, change.kind, change.resource, bool(change.namespace))
 
 
-async def _objects(
-    session: Session, steps: Sequence[Change], known: dict[int, Json | None]
+async def _fetch_object_versions(
+    session: ViewSession, steps: Sequence[Change], known: dict[int, Json | None]
 ) -> dict[int, Json | None]:
     """Fetch the object as it was after each of `steps`, keyed by revision; None if unreadable.
 
@@ -116,7 +125,7 @@ async def _objects(
             with suppress(StatusError):  # then the step is described by its fields
                 page = await history.changes(
                     session.api,
-                    _kind(step),
+                    _kind_of_change(step),
                     step.name,
                     step.namespace,
                     since=step.time - 0.001,
@@ -128,30 +137,39 @@ async def _objects(
     return found
 
 
-def _title(command: Sequence[Change]) -> str:
+def _command_title(command: Sequence[Change]) -> str:
     first = next((each for each in command if each.api_version == "apps/v1"), command[0])
     more = f" and {len(command) - 1} more" if len(command) > 1 else ""
     return f"{first.kind} {first.name}{more}"
 
 
-def _commands(
-    session: Session, given: Sequence[Sequence[Change]], chosen: Sequence[Change]
+def _draw_commands(
+    session: ViewSession, given: Sequence[Sequence[Change]], chosen: Sequence[Change]
 ) -> None:
     verbs = {"ADDED": "created", "MODIFIED": "changed", "DELETED": "deleted"}
     with card("Writes of users", flush=True), box("w-writes", "nav"):
         for command in given:
             first = command[0]
-            url = session.url("/inside/apply", write=str(first.revision))
+            url = session.page_url("/inside/apply", write=str(first.revision))
             with box("w-write", "a", href=url, aria_current=str(command is chosen).lower()):
-                text(_title(command))
+                text(_command_title(command))
                 time = datetime.fromtimestamp(first.time).astimezone()
-                text(f"{time:%H:%M:%S} · {verbs[first.type]} by {actor(first)[1]}", "w-muted")
+                text(
+                    f"{time:%H:%M:%S} · {verbs[first.type]} by {classify_author(first)[1]}",
+                    "w-muted",
+                )
 
 
-def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | None]) -> None:
+def _draw_steps(
+    session: ViewSession, steps: Sequence[Change], objects: dict[int, Json | None]
+) -> None:
     start = steps[0].time
-    note = f"{len(steps)} write{'s' if len(steps) > 1 else ''} in {_span(steps[-1].time - start)}"
-    with card(_title([step for step in steps if actor(step)[0] == "user"]), note, flush=True):
+    note = f"{len(steps)} write{'s' if len(steps) > 1 else ''} in {_format_duration(steps[-1].time - start)}"
+    with card(
+        _command_title([step for step in steps if classify_author(step)[0] == "user"]),
+        note,
+        flush=True,
+    ):
         with box("w-step w-step-head", aria_hidden="true"):
             text("")
             with box("w-lanes"):
@@ -159,37 +177,39 @@ def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | 
                     text(title)
         before = 0
         for step in steps[:MAX_STEPS]:
-            lane, who = actor(step)
+            lane, who = classify_author(step)
             at = list(_LANES).index(lane)
             with box("w-step"):
-                text(f"+{_span(step.time - start)}", "w-muted w-mono")
+                text(f"+{_format_duration(step.time - start)}", "w-muted w-mono")
                 ends = f"--from: {min(at, before)}; --to: {max(at, before)}; --at: {at}"
                 box(f"w-lanes w-lane-{lane}").style(ends)
                 with box("w-step-text"):
                     text(step.kind, "w-muted")
-                    link(step.name, _url_then(session, step))
-                    text(describe(step, objects.get(step.revision)))
+                    link(step.name, _url_at_change(session, step))
+                    text(describe_change(step, objects.get(step.revision)))
                 text(who, "w-muted w-step-who")
             before = at
         if len(steps) > MAX_STEPS:
             text(f"and {len(steps) - MAX_STEPS:,} more", "w-muted w-step", "div")
 
 
-def _url_then(session: Session, step: Change) -> str:
+def _url_at_change(session: ViewSession, step: Change) -> str:
     """Return the URL that shows the object just after the change `step`, or before a deletion."""
     time = step.time - (0.000_002 if step.type == "DELETED" else 0)
-    return session.url_of(_kind(step), step.name, step.namespace, at=format_micro_time(time))
+    return session.object_url(
+        _kind_of_change(step), step.name, step.namespace, at=format_micro_time(time)
+    )
 
 
-def _span(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
 
 
-TIMELINE: Final = Page(
+TIMELINE: Final = DashboardPage(
     "/inside/apply",
     "Apply",
     "timeline",
-    _timeline,
+    _show_timeline_page,
     group="Inside",
     past=True,
     offered=lambda cluster: cluster.span is not None,

@@ -10,19 +10,19 @@ from nicegui import ui
 
 from wherry.api.kinds import NODE, POD
 from wherry.api.quantity import parse_quantity
-from wherry.dashboard.actions.plans import command_line
-from wherry.dashboard.extension import Subject, Tab
-from wherry.dashboard.observe.pods import has_pods, selector_of
+from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.extension import ObjectTab, ShownObject
+from wherry.dashboard.observe.pods import has_pods, pod_selector
 from wherry.dashboard.observe.sampler import (
     MAX_LINES,
     NODE_METRICS,
     PERIOD_S,
     POD_METRICS,
-    Sample,
-    Target,
+    MetricsTarget,
+    UsageSample,
 )
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, command, failure, state, text
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, copyable_command, error_placeholder, placeholder, text
 
 _COLOURS: Final = (
     *("#3b82f6", "#d97706", "#14a38b", "#a855f7"),
@@ -34,35 +34,35 @@ _LEAST_SPAN_S: Final = 120
 
 
 @dataclass(frozen=True, slots=True)
-class _Resource:
+class _ChartedResource:
     name: str
     title: str
     index: int
     unit: str
     per_unit: float
 
-    def format(self, amount: float) -> str:
+    def format_amount(self, amount: float) -> str:
         units = amount / self.per_unit
         return f"{units:,.{1 if 0 < units < 10 else 0}f}{self.unit}"
 
 
 _RESOURCES: Final = (
-    _Resource("cpu", "CPU", 0, "m", 0.001),
-    _Resource("memory", "Memory", 1, "Mi", 2**20),
+    _ChartedResource("cpu", "CPU", 0, "m", 0.001),
+    _ChartedResource("memory", "Memory", 1, "Mi", 2**20),
 )
 
 
 class _Chart:
-    def __init__(self, resource: _Resource, subject: Subject) -> None:
+    def __init__(self, resource: _ChartedResource, subject: ShownObject) -> None:
         self._resource, self._subject = resource, subject
         with box("w-card", "section"):
             with box("w-toolbar"):
                 text(resource.title, tag="h2")
                 self._now = text("", "w-amount")
                 self._bounds = text("", "w-muted")
-            self._plot = ui.uplot(self._options([]), [[]]).classes("w-chart")
+            self._plot = ui.uplot(self._chart_options([]), [[]]).classes("w-chart")
 
-    def _options(self, names: Sequence[str]) -> dict[str, Any]:
+    def _chart_options(self, names: Sequence[str]) -> dict[str, Any]:
         unit = self._resource.unit
         # The legend has the values under the pointer, and else the latest.
         value = f"(u, v, s, i) => (i == null ? u.data[s]?.at(-1) : v)?.toFixed(1).concat('{unit}') ?? ''"
@@ -89,11 +89,11 @@ class _Chart:
             "padding": [12, 28, 0, 0],
         }
 
-    def show(self, samples: Sequence[Sample]) -> None:
+    def show_samples(self, samples: Sequence[UsageSample]) -> None:
         resource = self._resource
         newest_first = dict.fromkeys(name for each in reversed(samples) for name in each.parts)
         names = sorted(list(newest_first)[:MAX_LINES])
-        self._plot.options = self._options(names)
+        self._plot.options = self._chart_options(names)
         self._plot.data = [
             [each.time for each in samples],
             *(
@@ -105,15 +105,15 @@ class _Chart:
             ),
         ]
         total = samples[-1].total
-        self._now.text = resource.format(total[resource.index]) if total else ""
+        self._now.text = resource.format_amount(total[resource.index]) if total else ""
         self._bounds.text = " · ".join(
-            f"{word} {resource.format(amount)}"
-            for word, amount in _bounds(self._subject, resource.name).items()
+            f"{word} {resource.format_amount(amount)}"
+            for word, amount in _reference_lines(self._subject, resource.name).items()
             if amount
         )
 
 
-def _bounds(subject: Subject, resource: str) -> dict[str, float]:
+def _reference_lines(subject: ShownObject, resource: str) -> dict[str, float]:
     """Return the reference amounts for a cpu or memory chart, keyed by their caption.
 
     They are a node's allocatable amount, or the sums of a pod's requests and limits.
@@ -133,16 +133,16 @@ def _bounds(subject: Subject, resource: str) -> dict[str, float]:
     return {f"{each}request": sum(requests), limit: sum(limits) if all(limits) else 0}
 
 
-def _target(subject: Subject) -> tuple[Target, tuple[str, ...]]:
-    """Return the metrics `Target` for an object, and the matching `kubectl top` arguments."""
+def _metrics_target(subject: ShownObject) -> tuple[MetricsTarget, tuple[str, ...]]:
+    """Return the metrics `MetricsTarget` for an object, and the matching `kubectl top` arguments."""
     name, namespace = subject.name, subject.namespace
     if subject.kind == NODE:
-        return Target(NODE_METRICS, name=name), ("top", "node", name)
+        return MetricsTarget(NODE_METRICS, name=name), ("top", "node", name)
     if subject.kind == POD:
         arguments = ("top", "pod", name, "-n", namespace, "--containers")
-        return Target(POD_METRICS, namespace, name), arguments
-    labels = selector_of(subject.kind, subject.obj)
-    return Target(POD_METRICS, namespace, labels=labels), (
+        return MetricsTarget(POD_METRICS, namespace, name), arguments
+    labels = pod_selector(subject.kind, subject.obj)
+    return MetricsTarget(POD_METRICS, namespace, labels=labels), (
         "top",
         "pod",
         "-n",
@@ -152,20 +152,20 @@ def _target(subject: Subject) -> tuple[Target, tuple[str, ...]]:
     )
 
 
-async def _metrics(session: Session, subject: Subject) -> None:
-    target, arguments = _target(subject)
+async def _show_metrics_tab(session: ViewSession, subject: ShownObject) -> None:
+    target, arguments = _metrics_target(subject)
     if target.kind.qualified not in session.cluster.kinds:
-        state("insights", "This cluster has no metrics", "It does not serve metrics.k8s.io.")
+        placeholder("insights", "This cluster has no metrics", "It does not serve metrics.k8s.io.")
         return
     empty = box("w-state-place")
     with box("w-columns") as columns:
         charts = [_Chart(resource, subject) for resource in _RESOURCES]
     columns.visible = False
     note = text("", "w-muted")
-    command(command_line(session.cluster.flags, arguments))
+    copyable_command(format_command_line(session.cluster.flags, arguments))
     drawn = None
     while True:
-        series = await session.cluster.usage.want(target)
+        series = await session.cluster.usage.track_target(target)
         samples = [each for each in series.samples if session.at is None or each.time <= session.at]
         if (latest := samples[-1].time if samples else 0) != drawn:
             drawn = latest
@@ -173,11 +173,11 @@ async def _metrics(session: Session, subject: Subject) -> None:
             with empty.clear():
                 if columns.visible:
                     for chart in charts:
-                        chart.show(samples)
+                        chart.show_samples(samples)
                 elif series.problem:
-                    failure(series.problem)
+                    error_placeholder(series.problem)
                 else:
-                    state(
+                    placeholder(
                         "insights", "Nothing is measured", "Only running containers are measured."
                     )
             since = datetime.fromtimestamp(series.samples[0].time).astimezone()
@@ -185,16 +185,16 @@ async def _metrics(session: Session, subject: Subject) -> None:
         await asyncio.sleep(1)
 
 
-async def _may_read(session: Session, subject: Subject) -> bool:
-    target, _ = _target(subject)
-    return await session.may("get" if target.name else "list", target.kind, target.namespace)
+async def _may_read_metrics(session: ViewSession, subject: ShownObject) -> bool:
+    target, _ = _metrics_target(subject)
+    return await session.is_allowed("get" if target.name else "list", target.kind, target.namespace)
 
 
-METRICS_TAB: Final = Tab(
+METRICS_TAB: Final = ObjectTab(
     "metrics",
     "Metrics",
-    _metrics,
+    _show_metrics_tab,
     lambda s: s.kind == NODE or has_pods(s.kind, s.obj),
     past=True,
-    allowed=_may_read,
+    allowed=_may_read_metrics,
 )

@@ -22,7 +22,7 @@ _TIME: Final = attrgetter("time_ns")
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ParsedLogLine:
     """One line of a container's log; `time_ns` is 0 if the line had no timestamp."""
 
     time_ns: int
@@ -31,24 +31,24 @@ class Line:
     text: str
 
 
-def plain(text: str) -> str:
+def sanitize_line(text: str) -> str:
     """Strip ANSI colours and control characters from a log line, and cut it if too long."""
     shown = _CONTROL.sub("", text[:LINE_CHARACTERS])
     return f"{shown}…" if len(text) > LINE_CHARACTERS else shown
 
 
-def parse_line(stamped: str, pod: str, container: str) -> Line:
+def parse_line(stamped: str, pod: str, container: str) -> ParsedLogLine:
     """Read a line of `kubectl logs --timestamps`."""
     with suppress(ValueError):
         if stamp := _STAMPED.match(stamped):
             seconds, nanos = int(parse_time(stamp[1] + stamp[3])), (stamp[2] or "").ljust(9, "0")
-            return Line(
-                seconds * SECOND + int(nanos), pod, container, plain(stamped[stamp.end() :])
+            return ParsedLogLine(
+                seconds * SECOND + int(nanos), pod, container, sanitize_line(stamped[stamp.end() :])
             )
-    return Line(0, pod, container, plain(stamped))
+    return ParsedLogLine(0, pod, container, sanitize_line(stamped))
 
 
-def format_lines(lines: Sequence[Line]) -> str:
+def format_lines(lines: Sequence[ParsedLogLine]) -> str:
     """Return lines as a file, in the form of `kubectl logs --prefix --timestamps`."""
     return "".join(
         f"[pod/{line.pod}/{line.container}] {format_time(line.time_ns // SECOND)[:-1]}"
@@ -57,7 +57,7 @@ def format_lines(lines: Sequence[Line]) -> str:
     )
 
 
-class Search:
+class LogSearch:
     """A case-insensitive log search: `typed` is an RE2 pattern, or literal text if invalid."""
 
     def __init__(self, typed: str) -> None:
@@ -70,7 +70,7 @@ class Search:
             self.pattern = f"(?i){re2.escape(typed)}"
             self._compiled = re2.compile(self.pattern, options)
 
-    def parts(self, text: str) -> list[str] | None:
+    def split_by_matches(self, text: str) -> list[str] | None:
         """Split a log line into parts that alternate between no match and match.
 
         Return None if the search matches nowhere in `text`.
@@ -84,38 +84,38 @@ class Search:
         return [*parts, text[end:]] if parts else None
 
 
-class Tail:
+class LogBuffer:
     """A bounded buffer of the newest log lines of several containers, sorted by time.
 
     `dropped` is set once older lines have been discarded.
     """
 
     def __init__(self) -> None:
-        self.lines: list[Line] = []
+        self.lines: list[ParsedLogLine] = []
         self.dropped = False
-        self._new: list[Line] = []
+        self._new: list[ParsedLogLine] = []
 
-    def add(self, lines: Sequence[Line]) -> None:
+    def add(self, lines: Sequence[ParsedLogLine]) -> None:
         """Queue log lines, which the next `flush` sorts into the buffer."""
         self._new += lines
         if len(self._new) > 2 * MAX_LINES:
-            self._new = self._newest(sorted(self._new, key=_TIME))
+            self._new = self._newest_within_limits(sorted(self._new, key=_TIME))
 
-    def flush(self) -> tuple[list[Line], bool]:
+    def flush(self) -> tuple[list[ParsedLogLine], bool]:
         """Merge queued lines into the buffer; return them, and whether they went at the end.
 
         The clocks of nodes differ a little, so a line that is a moment late counts as the last.
         """
-        new, self._new = self._newest(sorted(self._new, key=_TIME)), []
+        new, self._new = self._newest_within_limits(sorted(self._new, key=_TIME)), []
         if not new:
             return [], True
         at_end = not self.lines or new[0].time_ns > self.lines[-1].time_ns - _LATE_NS
-        self.lines = self._newest(
+        self.lines = self._newest_within_limits(
             self.lines + new if at_end else sorted(self.lines + new, key=_TIME)
         )
         return new, at_end
 
-    def _newest(self, lines: list[Line]) -> list[Line]:
+    def _newest_within_limits(self, lines: list[ParsedLogLine]) -> list[ParsedLogLine]:
         start, room = len(lines), MAX_CHARACTERS
         while start > max(len(lines) - MAX_LINES, 0) and room > 0:
             start -= 1

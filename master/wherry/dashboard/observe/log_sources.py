@@ -1,4 +1,4 @@
-"""Reads lines into a `Tail`: from running containers, from crashed ones, or from the nodes' archives."""
+"""Reads lines into a `LogBuffer`: from running containers, from crashed ones, or from the nodes' archives."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -18,8 +18,8 @@ from wherry.api.times import format_time
 from wherry.client.interactive.pod_streams import read_log
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
-from wherry.dashboard.observe.log_lines import Line, Tail, parse_line, plain
-from wherry.dashboard.observe.pods import Container
+from wherry.dashboard.observe.log_lines import LogBuffer, ParsedLogLine, parse_line, sanitize_line
+from wherry.dashboard.observe.pods import ContainerInfo
 from wherry.dashboard.source import PASSING
 
 MAX_CONTAINERS: Final = 20
@@ -34,14 +34,14 @@ Report = Callable[[str, str], None]
 """Gets the name of a source whose lines are missing, and why; "" when they no longer are."""
 
 
-class Follower:
-    """Streams the logs of a changing set of containers into a `Tail`, with no line twice."""
+class LogFollower:
+    """Streams the logs of a changing set of containers into a `LogBuffer`, with no line twice."""
 
-    def __init__(self, api: RestApi, namespace: str, tail: Tail, report: Report) -> None:
+    def __init__(self, api: RestApi, namespace: str, tail: LogBuffer, report: Report) -> None:
         self._api, self._namespace, self._tail, self._report = api, namespace, tail, report
-        self._wanted: dict[tuple[str, str], Container] = {}
+        self._wanted: dict[tuple[str, str], ContainerInfo] = {}
 
-    async def run(self, containers: AsyncGenerator[Sequence[Container], None]) -> None:
+    async def run(self, containers: AsyncGenerator[Sequence[ContainerInfo], None]) -> None:
         """Stream logs until cancelled; `containers` yields the current set after each change.
 
         At most `MAX_CONTAINERS` are followed, and only those that have run.
@@ -52,18 +52,18 @@ class Follower:
                 ran = [each for each in present if each.has_run]
                 ran.sort(key=lambda each: (each.uid, each.name) not in self._wanted)
                 self._wanted = {(each.uid, each.name): each for each in ran[:MAX_CONTAINERS]}
-                self._report("", _too_many(len(ran)))
+                self._report("", _too_many_containers_notice(len(ran)))
                 reading = {key: task for key, task in reading.items() if not task.done()}
                 for key in self._wanted.keys() - reading.keys():
-                    reading[key] = tasks.create_task(self._follow(key))
+                    reading[key] = tasks.create_task(self._follow_container(key))
 
-    async def _follow(self, key: tuple[str, str]) -> None:
+    async def _follow_container(self, key: tuple[str, str]) -> None:
         last_ns, finished, source = 0, None, ""
         while container := self._wanted.get(key):
             source = f"{container.pod}/{container.name}"
             if container != finished:
                 try:
-                    async with aclosing(self._lines(container, last_ns)) as batches:
+                    async with aclosing(self._stream_lines(container, last_ns)) as batches:
                         async for lines in batches:
                             last_ns = max([last_ns, *(line.time_ns for line in lines)])
                             self._tail.add(lines)
@@ -78,7 +78,9 @@ class Follower:
         if source:
             self._report(source, "")
 
-    async def _lines(self, of: Container, after_ns: int) -> AsyncGenerator[list[Line], None]:
+    async def _stream_lines(
+        self, of: ContainerInfo, after_ns: int
+    ) -> AsyncGenerator[list[ParsedLogLine], None]:
         options: dict[str, str | int] = {"container": of.name, "tailLines": TAIL_LINES}
         options |= {"timestamps": "true", "follow": "true"}
         options |= {"sinceTime": format_time(after_ns // SECOND)} if after_ns else {}
@@ -89,12 +91,16 @@ class Follower:
                 await asyncio.sleep(len(batch) / _LINES_PER_S)
 
 
-async def read_previous(
-    api: RestApi, namespace: str, containers: Sequence[Container], tail: Tail, report: Report
+async def read_previous_logs(
+    api: RestApi,
+    namespace: str,
+    containers: Sequence[ContainerInfo],
+    tail: LogBuffer,
+    report: Report,
 ) -> None:
     """Read each restarted container's previous log into `tail`, as `kubectl logs --previous`."""
     crashed = [each for each in containers if each.crashed]
-    report("", _too_many(len(crashed)))
+    report("", _too_many_containers_notice(len(crashed)))
     for each in crashed[:MAX_CONTAINERS]:
         options = {"container": each.name, "timestamps": "true", "previous": "true"}
         try:
@@ -106,31 +112,35 @@ async def read_previous(
             report(f"{each.pod}/{each.name}", str(error))
 
 
-class _EnoughError(UnavailableError):
+class _EnoughLinesError(UnavailableError):
     """Ends a log search that has found enough lines."""
 
 
 async def read_archive(
-    api: RestApi, namespace: str, query: LogQuery, tail: Tail, report: Report
+    api: RestApi, namespace: str, query: LogQuery, tail: LogBuffer, report: Report
 ) -> None:
     """Search the nodes' log archives, which include deleted pods, and add matches to `tail`."""
     count = 0
 
-    async def show(lines: Sequence[LogLine]) -> None:
+    async def add_matches(lines: Sequence[LogLine]) -> None:
         nonlocal count
-        tail.add([Line(x.time_ns, x.pod, x.container, plain(x.text)) for x in lines])
+        tail.add(
+            [ParsedLogLine(x.time_ns, x.pod, x.container, sanitize_line(x.text)) for x in lines]
+        )
         count += len(lines)
         if count > MAX_SEARCHED:
-            raise _EnoughError
+            raise _EnoughLinesError
 
     try:
-        await search(api, namespace, query, show, lambda node, why: report(f"Node {node}", why))
-    except _EnoughError:
+        await search(
+            api, namespace, query, add_matches, lambda node, why: report(f"Node {node}", why)
+        )
+    except _EnoughLinesError:
         advice = "Newer ones are missing: search for more, or in a shorter time."
         report("", f"The search stopped after {MAX_SEARCHED:,} lines. {advice}")
 
 
-def _too_many(count: int) -> str:
+def _too_many_containers_notice(count: int) -> str:
     if count > MAX_CONTAINERS:
         return f"Only {MAX_CONTAINERS} of {count} containers are shown."
     return ""

@@ -19,7 +19,7 @@ _SELECTING: Final = (kinds.SERVICE, kinds.REPLICATION_CONTROLLER)
 
 
 @dataclass(frozen=True, slots=True)
-class Container:
+class ContainerInfo:
     """The state of a pod's container, for the log and shell views.
 
     `has_run` means that it has a log, and `crashed` that an earlier run has one.
@@ -34,7 +34,7 @@ class Container:
     crashed: bool
 
 
-def selector_of(kind: Kind, obj: Json) -> str:
+def pod_selector(kind: Kind, obj: Json) -> str:
     """Return the label selector of an object's pods; "" if it selects none."""
     selector = obj["spec"].get("selector") if kind in (*WORKLOADS, *_SELECTING) else None
     return format_selector({"matchLabels": selector} if kind in _SELECTING else selector or {})
@@ -42,17 +42,17 @@ def selector_of(kind: Kind, obj: Json) -> str:
 
 def has_pods(kind: Kind, obj: Json) -> bool:
     """Tell whether `obj` is a Pod, or a workload or Service with a pod selector."""
-    return kind == kinds.POD or bool(selector_of(kind, obj))
+    return kind == kinds.POD or bool(pod_selector(kind, obj))
 
 
 def pod_query(kind: Kind, obj: Json) -> dict[str, str]:
     """Return the selector that lists an object's pods, as `{"labels": …}` or `{"fields": …}`."""
     if kind == kinds.POD:
         return {"fields": f"metadata.name={obj['metadata']['name']}"}
-    return {"labels": selector_of(kind, obj)}
+    return {"labels": pod_selector(kind, obj)}
 
 
-def containers_of(pod: Json) -> Iterator[Container]:
+def containers_of(pod: Json) -> Iterator[ContainerInfo]:
     """Yield a pod's containers from its status, with kubectl's default container first."""
     meta, status = pod["metadata"], pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
@@ -61,7 +61,7 @@ def containers_of(pod: Json) -> Iterator[Container]:
     statuses = [each for name in lists for each in status.get(name) or ()]
     for each in sorted(statuses, key=lambda each: each["name"] != first):
         state, crashed = each.get("state") or {}, "terminated" in (each.get("lastState") or {})
-        yield Container(
+        yield ContainerInfo(
             meta["name"],
             meta["uid"],
             each["name"],

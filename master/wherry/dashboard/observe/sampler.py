@@ -28,7 +28,7 @@ Usage = tuple[float, float]
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class MetricsTarget:
     """What to fetch metrics for: a node or pod by `name`, or pods by a `labels` selector."""
 
     kind: Kind
@@ -38,7 +38,7 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
+class UsageSample:
     """CPU and memory usage at one time, in total and by container or pod (`parts`).
 
     `total` is None if nothing was measured.
@@ -50,31 +50,31 @@ class Sample:
 
 
 @dataclass(slots=True)
-class Series:
+class UsageSeries:
     """The usage samples of one target, oldest first; `problem` is the last read's error."""
 
     wanted_at: float
-    samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=MAX_SAMPLES))
+    samples: deque[UsageSample] = field(default_factory=lambda: deque(maxlen=MAX_SAMPLES))
     problem: WherryError | None = None
 
 
-class Sampler:
+class UsageSampler:
     """Polls metrics.k8s.io and keeps usage history for the charts, shared by all browser tabs."""
 
     def __init__(self, api: RestApi, clock: Clock) -> None:
-        self.series: dict[Target, Series] = {}
+        self.series: dict[MetricsTarget, UsageSeries] = {}
         self._api = api
         self._clock = clock
 
-    async def want(self, target: Target) -> Series:
+    async def track_target(self, target: MetricsTarget) -> UsageSeries:
         """Return the usage history of `target`, and keep sampling it for another hour."""
-        series = self.series.pop(target, None) or Series(0)
+        series = self.series.pop(target, None) or UsageSeries(0)
         series.wanted_at = self._clock.now()
         self.series[target] = series
         if len(self.series) > MAX_TARGETS:
             del self.series[next(iter(self.series))]
         if not series.samples:
-            await self._sample(target, series)
+            await self._take_sample(target, series)
         return series
 
     async def run(self) -> None:
@@ -85,12 +85,12 @@ class Sampler:
                 if self._clock.now() - series.wanted_at > PERIOD_S * MAX_SAMPLES:
                     self.series.pop(target, None)
                 else:
-                    await self._sample(target, series)
+                    await self._take_sample(target, series)
 
-    async def _sample(self, target: Target, series: Series) -> None:
+    async def _take_sample(self, target: MetricsTarget, series: UsageSeries) -> None:
         used: dict[str, Usage] = {}
         try:
-            used, series.problem = await self._read(target), None
+            used, series.problem = await self._read_usage(target), None
         except NotFoundError:  # a pod that has just started, or no such API
             series.problem = None
         except WherryError as error:
@@ -99,31 +99,31 @@ class Sampler:
         before = series.samples[-1].parts if series.samples else {}
         lines = sorted(used, key=lambda name: (name not in before, -used[name][0]))[:MAX_LINES]
         parts = {name: used[name] for name in lines}
-        series.samples.append(Sample(self._clock.now(), total if used else None, parts))
+        series.samples.append(UsageSample(self._clock.now(), total if used else None, parts))
 
-    async def _read(self, target: Target) -> dict[str, Usage]:
+    async def _read_usage(self, target: MetricsTarget) -> dict[str, Usage]:
         """Return (CPU cores, memory bytes) by name: of a node, a pod's containers, or pods."""
         if target.name:
             one = orjson.loads(await self._api.get(target.kind, target.name, target.namespace))
             parts = one.get("containers") or []
             if not parts and "usage" in one:
                 parts = [one | {"name": target.name}]
-            return {part["name"]: _sum([part]) for part in parts}
+            return {part["name"]: _sum_usage([part]) for part in parts}
         found = await self._api.list(target.kind, target.namespace, labels=target.labels)
         pods = map(orjson.loads, found.items)
-        return {pod["metadata"]["name"]: _sum(pod.get("containers") or []) for pod in pods}
+        return {pod["metadata"]["name"]: _sum_usage(pod.get("containers") or []) for pod in pods}
 
 
 async def read_pod_usage(api: RestApi, namespace: str, labels: str) -> dict[str, Usage]:
     """Return the present usage of pods by `NAMESPACE NAME`; "" stands for all namespaces."""
     found = await api.list(POD_METRICS, namespace, labels=labels)
     return {
-        "{namespace} {name}".format_map(pod["metadata"]): _sum(pod.get("containers") or [])
+        "{namespace} {name}".format_map(pod["metadata"]): _sum_usage(pod.get("containers") or [])
         for pod in map(orjson.loads, found.items)
     }
 
 
-def _sum(parts: list[dict[str, dict[str, str]]]) -> Usage:
+def _sum_usage(parts: list[dict[str, dict[str, str]]]) -> Usage:
     cpu, memory = (
         float(sum(parse_quantity(part["usage"].get(resource, "0")) for part in parts))
         for resource in ("cpu", "memory")

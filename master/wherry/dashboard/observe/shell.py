@@ -15,12 +15,12 @@ from nicegui import events, ui
 from wherry.api.errors import WherryError
 from wherry.api.kinds import POD, SERVICE
 from wherry.client.interactive.pod_streams import Terminal, terminal
-from wherry.dashboard.actions.plans import command_line
-from wherry.dashboard.controls import choice
-from wherry.dashboard.extension import Subject, Tab
-from wherry.dashboard.observe.pods import Container, containers_of, has_pods, pod_query
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Tone, badge, box, button, command, state, text
+from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.controls import dropdown
+from wherry.dashboard.extension import ObjectTab, ShownObject
+from wherry.dashboard.observe.pods import ContainerInfo, containers_of, has_pods, pod_query
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import Tone, badge, box, button, copyable_command, placeholder, text
 
 SHELL: Final = "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh"
 _MAX_CHOICES: Final = 100
@@ -39,7 +39,7 @@ _OPTIONS: Final = {
 class _Console:
     """The terminal in the browser, connected to one container at a time."""
 
-    def __init__(self, session: Session, namespace: str) -> None:
+    def __init__(self, session: ViewSession, namespace: str) -> None:
         self._session, self._namespace = session, namespace
         self._shell: Terminal | None = None
         self._size = (80, 24)
@@ -47,11 +47,11 @@ class _Console:
         self._unshown = ""
         self._written = asyncio.Event()
         with box("w-terminal"):
-            self._screen = ui.xterm(_OPTIONS, on_data=self._typed, on_resize=self._resized)
-            ui.element("q-resize-observer").on("resize", self._fit, [])
-        session.spawn(self._show())
+            self._screen = ui.xterm(_OPTIONS, on_data=self._on_input, on_resize=self._on_resize)
+            ui.element("q-resize-observer").on("resize", self._fit_terminal, [])
+        session.spawn(self._forward_output())
 
-    async def _show(self) -> None:
+    async def _forward_output(self) -> None:
         """Send the shell's output to the browser's terminal, as fast as it accepts it.
 
         Of a flood only the end is kept. If the container had to wait instead, megabytes would pile
@@ -66,52 +66,52 @@ class _Console:
             with suppress(TimeoutError):
                 await self._screen.run_method("write", written, timeout=_WRITE_S)
 
-    def _fit(self) -> None:
+    def _fit_terminal(self) -> None:
         self._screen.fit()
         self._mounted.set()
 
-    def _typed(self, event: events.XtermDataEventArguments) -> None:
+    def _on_input(self, event: events.XtermDataEventArguments) -> None:
         if self._shell:
             self._shell.type(event.data.encode(errors="replace"))
 
-    def _resized(self, event: events.XtermResizeEventArguments) -> None:
+    def _on_resize(self, event: events.XtermResizeEventArguments) -> None:
         self._size = (event.cols, event.rows)
         if self._shell:
             self._shell.resize(*self._size)
 
-    async def connect(self, to: Container, status: ui.element) -> None:
+    async def connect(self, to: ContainerInfo, status: ui.element) -> None:
         """Exec a shell in the container `to` until it ends, showing its state in `status`."""
 
-        def say(word: str, tone: Tone, detail: str = "") -> None:
+        def show_status(word: str, tone: Tone, detail: str = "") -> None:
             with status.clear():
                 badge(word, tone)
                 text(detail, "w-muted")
 
-        say("Connecting", "waiting")
+        show_status("Connecting", "waiting")
         await self._mounted.wait()
         self._unshown = ""
         self._screen.run_terminal_method("reset")
         try:
-            async with self._run(to, f"echo $$; {SHELL}") as shell:
+            async with self._exec_script(to, f"echo $$; {SHELL}") as shell:
                 self._shell = shell
                 shell.resize(*self._size)
                 self._screen.run_terminal_method("focus")
-                say("Connected", "fine")
-                await self._copy(shell, to)
+                show_status("Connected", "fine")
+                await self._copy_output(shell, to)
         except WherryError as error:
-            say("Not connected", "broken", str(error))
+            show_status("Not connected", "broken", str(error))
         else:
             if shell.exit_code is None:
-                say("No shell", "broken", shell.failure)
+                show_status("No shell", "broken", shell.failure)
             else:
-                say("Ended", "plain", f"with exit code {shell.exit_code}")
+                show_status("Ended", "plain", f"with exit code {shell.exit_code}")
         finally:
             self._shell = None
 
-    def _run(self, to: Container, script: str) -> AbstractAsyncContextManager[Terminal]:
+    def _exec_script(self, to: ContainerInfo, script: str) -> AbstractAsyncContextManager[Terminal]:
         return terminal(self._session.api, self._namespace, to.pod, to.name, ("sh", "-c", script))
 
-    async def _copy(self, shell: Terminal, to: Container) -> None:
+    async def _copy_output(self, shell: Terminal, to: ContainerInfo) -> None:
         decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
         pid = None
         try:
@@ -134,16 +134,23 @@ class _Console:
                     hanging_up.close()
             raise
 
-    async def _hang_up(self, to: Container, pid: str) -> None:
+    async def _hang_up(self, to: ContainerInfo, pid: str) -> None:
         with suppress(WherryError, TimeoutError):
-            async with asyncio.timeout(_HANG_UP_S), self._run(to, f"kill -HUP {pid}") as killing:
+            async with (
+                asyncio.timeout(_HANG_UP_S),
+                self._exec_script(to, f"kill -HUP {pid}") as killing,
+            ):
                 async for _ in killing.output():
                     pass
 
 
-async def _running(session: Session, subject: Subject) -> dict[str, Container]:
+async def _running_containers(
+    session: ViewSession, subject: ShownObject
+) -> dict[str, ContainerInfo]:
     """Return the subject's running containers by `POD / NAME`, waiting until there is one."""
-    following = session.follow(POD, subject.namespace, **pod_query(subject.kind, subject.obj))
+    following = session.list_and_watch(
+        POD, subject.namespace, **pod_query(subject.kind, subject.obj)
+    )
     waiting = box("w-state-place")
     async with aclosing(following):
         async for pods in following:
@@ -152,21 +159,23 @@ async def _running(session: Session, subject: Subject) -> dict[str, Container]:
                 waiting.delete()
                 return {f"{each.pod} / {each.name}": each for each in found[:_MAX_CHOICES]}
             with waiting.clear():
-                state("terminal", "No container is running", "The shell opens when one starts.")
+                placeholder(
+                    "terminal", "No container is running", "The shell opens when one starts."
+                )
     raise AssertionError("the present is followed for ever")
 
 
-async def _shell(session: Session, subject: Subject) -> None:
-    containers = await _running(session, subject)
+async def _show_shell_tab(session: ViewSession, subject: ShownObject) -> None:
+    containers = await _running_containers(session, subject)
     changed = asyncio.Event()
     with box("w-card w-fill", "section"):
         with box("w-toolbar"):
             titles = {title: title for title in containers}
-            chosen = choice("Container", titles, "", lambda _: changed.set())
+            chosen = dropdown("Container", titles, "", lambda _: changed.set())
             status = box("w-row w-grow", role="status")
-            button("New shell", lambda: session.go(session.place.url), symbol="refresh")
+            button("New shell", lambda: session.navigate(session.place.url), symbol="refresh")
         console = _Console(session, subject.namespace)
-    shown = command("")
+    shown = copyable_command("")
     while True:
         changed.clear()
         to = containers[str(chosen.value)]
@@ -181,22 +190,22 @@ async def _shell(session: Session, subject: Subject) -> None:
             "--",
         )
         arguments += ("sh", "-c", SHELL)
-        shown.text = command_line(session.cluster.flags, arguments)
+        shown.text = format_command_line(session.cluster.flags, arguments)
         connected = session.spawn(console.connect(to, status))
         await changed.wait()
         connected.cancel()
         await asyncio.wait([connected])
 
 
-async def _may_exec(session: Session, subject: Subject) -> bool:
+async def _may_exec(session: ViewSession, subject: ShownObject) -> bool:
     name = subject.name if subject.kind == POD else ""
-    return await session.may("create", POD, subject.namespace, "exec", name)
+    return await session.is_allowed("create", POD, subject.namespace, "exec", name)
 
 
-SHELL_TAB: Final = Tab(
+SHELL_TAB: Final = ObjectTab(
     "shell",
     "Shell",
-    _shell,
+    _show_shell_tab,
     lambda s: s.kind != SERVICE and has_pods(s.kind, s.obj),
     allowed=_may_exec,
 )

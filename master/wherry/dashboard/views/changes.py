@@ -9,13 +9,22 @@ from typing import Final
 from wherry.api.history import Change
 from wherry.api.times import format_micro_time
 from wherry.client import history
-from wherry.dashboard.actions.undo import offer_undo
-from wherry.dashboard.extension import Subject
+from wherry.dashboard.actions.undo import draw_undo_button
+from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.rows import Tone
-from wherry.dashboard.session import Session
+from wherry.dashboard.session import ViewSession
 from wherry.dashboard.source import PASSING
-from wherry.dashboard.widgets import Moment, badge, box, diff, icon, link, state, text
-from wherry.explain.changes import diff as diff_of
+from wherry.dashboard.widgets import (
+    LocalTimeLabel,
+    badge,
+    box,
+    diff_view,
+    icon,
+    link,
+    placeholder,
+    text,
+)
+from wherry.explain.changes import diff_between_changes as diff_of
 
 MAX_CHANGES: Final = 100
 MAX_LINES: Final = 400
@@ -23,21 +32,21 @@ _OPEN: Final = 3
 """How many of the newest changes that are not of the status show their diffs at once."""
 
 
-async def show_changes(session: Session, subject: Subject) -> None:
+async def show_changes(session: ViewSession, subject: ShownObject) -> None:
     """Draw an object's History tab: its changes up to the chosen moment, kept up to date."""
     quiet = session.place.query.get("status") == "no"
     with box("w-row"):
-        other = session.place.changed(status="" if quiet else "no").url
+        other = session.place.with_query(status="" if quiet else "no").url
         link("Show changes of the status" if quiet else "Hide changes of the status", other)
-        await offer_undo(session, subject)
+        await draw_undo_button(session, subject)
     place = box("w-card w-changes w-loading")
-    pairs, total, last = await _read(session, subject, None, quiet=quiet)
+    pairs, total, last = await _read_changes(session, subject, None, quiet=quiet)
     place.classes(remove="w-loading")
     if total > MAX_CHANGES:
-        older = session.place.changed(at=format_micro_time(pairs[0][1].time - 1e-6)).url
+        older = session.place.with_query(at=format_micro_time(pairs[0][1].time - 1e-6)).url
         link(f"{total - MAX_CHANGES:,} earlier changes", older, "w-muted")
     with place:
-        empty = state("history", "No changes are recorded")
+        empty = placeholder("history", "No changes are recorded")
     while True:
         opened = [c for _, c in pairs if c.type == "MODIFIED" and not c.subresource][-_OPEN:]
         for before, change in pairs:
@@ -51,11 +60,11 @@ async def show_changes(session: Session, subject: Subject) -> None:
         await asyncio.sleep(1)
         pairs = ()
         with suppress(*PASSING):
-            pairs, _, last = await _read(session, subject, last, quiet=quiet)
+            pairs, _, last = await _read_changes(session, subject, last, quiet=quiet)
 
 
-async def _read(
-    session: Session, subject: Subject, last: Change | None, *, quiet: bool
+async def _read_changes(
+    session: ViewSession, subject: ShownObject, last: Change | None, *, quiet: bool
 ) -> tuple[Sequence[tuple[Change | None, Change]], int, Change | None]:
     """Read an object's recorded changes after `last`; `quiet` leaves out status changes.
 
@@ -84,7 +93,7 @@ async def _read(
             return list(kept), total, last
 
 
-def _what(change: Change) -> tuple[str, Tone]:
+def _change_badge(change: Change) -> tuple[str, Tone]:
     if change.type == "DELETED":
         return "deleted", "broken"
     if change.found:
@@ -98,26 +107,28 @@ def _what(change: Change) -> tuple[str, Tone]:
     )
 
 
-def _show_change(session: Session, before: Change | None, change: Change, *, opened: bool) -> None:
-    def fill() -> None:
+def _show_change(
+    session: ViewSession, before: Change | None, change: Change, *, opened: bool
+) -> None:
+    def fill_diff() -> None:
         if len(entry.default_slot.children) == 1:
             with entry:
                 lines = diff_of(before, change)
                 if len(lines) > MAX_LINES:
                     lines[MAX_LINES:] = ["@@ wherry history shows the rest"]
-                diff(lines or ["@@ No field of the manifest changed"])
+                diff_view(lines or ["@@ No field of the manifest changed"])
 
     # The state right after a deletion has no object to show.
     at = change.time - 1e-6 if change.type == "DELETED" else change.time
     with box("w-change", "details", open=opened) as entry, box(tag="summary"):
         icon("chevron_right")
-        Moment(change.time).classes("w-muted")
-        badge(*_what(change))
+        LocalTimeLabel(change.time).classes("w-muted")
+        badge(*_change_badge(change))
         user = (change.impersonated or change.user).removeprefix("system:serviceaccount:")
         text(user or ("" if change.found else "unknown"), "w-name", title=change.user)
         text(change.manager if change.manager not in user else "", "w-muted w-wide")
         text(", ".join(change.fields), "w-muted w-mono w-fields w-wide")
-        link("View then", session.place.changed(at=format_micro_time(at), tab="").url)
-    entry.on("toggle", fill, [])
+        link("View then", session.place.with_query(at=format_micro_time(at), tab="").url)
+    entry.on("toggle", fill_diff, [])
     if opened:
-        fill()
+        fill_diff()

@@ -7,15 +7,15 @@ from typing import Final
 
 from wherry.api import Json
 from wherry.api.kinds import SECRET
-from wherry.dashboard.extension import Subject
+from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.secret import HIDDEN, decode_values
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, button, card, facts, text
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import box, button, card, definition_list, text
 
 MAX_CHARACTERS: Final = 4000
 
 
-async def show_data(session: Session, subject: Subject) -> None:
+async def show_data(session: ViewSession, subject: ShownObject) -> None:
     """Draw the keys and values of a ConfigMap or Secret, and keep them current.
 
     A Secret's values are sent to the browser only after a click.
@@ -23,28 +23,31 @@ async def show_data(session: Session, subject: Subject) -> None:
     shown = subject.kind != SECRET
 
     def draw() -> None:
-        values = sorted(_values(subject.obj, secret=subject.kind == SECRET))
+        values = sorted(_key_value_pairs(subject.obj, secret=subject.kind == SECRET))
         with place.clear():
             if values:
                 with card("Data"):
-                    facts(
-                        (key, partial(_show, value) if shown else HIDDEN) for key, value in values
+                    definition_list(
+                        (key, partial(_show_value, value) if shown else HIDDEN)
+                        for key, value in values
                     )
                     if subject.kind == SECRET and session.at is None:
-                        button("Hide values" if shown else "Show values", toggle, look="quiet")
+                        button(
+                            "Hide values" if shown else "Show values", toggle_values, look="quiet"
+                        )
 
-    def toggle() -> None:
+    def toggle_values() -> None:
         nonlocal shown
         shown = not shown
         draw()
 
     place = box("w-part")
-    async with aclosing(subject.versions()) as versions:
+    async with aclosing(subject.watch_versions()) as versions:
         async for _ in versions:
             draw()
 
 
-def _values(obj: Json, *, secret: bool) -> Iterator[tuple[str, str]]:
+def _key_value_pairs(obj: Json, *, secret: bool) -> Iterator[tuple[str, str]]:
     strings, binary = ("stringData", "data") if secret else ("data", "binaryData")
     fields = decode_values(obj) if secret else obj
     yield from (fields.get(strings) or {}).items()
@@ -52,7 +55,7 @@ def _values(obj: Json, *, secret: bool) -> Iterator[tuple[str, str]]:
         yield key, f"(base64) {value}"
 
 
-def _show(value: str) -> None:
+def _show_value(value: str) -> None:
     text(value[:MAX_CHARACTERS], "w-mono w-value", "div")
     if len(value) > MAX_CHARACTERS:
         text("The tab YAML has the rest.", "w-muted")

@@ -6,29 +6,29 @@ from typing import Final
 
 from wherry.api import Json
 from wherry.api.kinds import EVENT
-from wherry.dashboard.extension import Subject
-from wherry.dashboard.rows import epoch_s
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import escaped
-from wherry.dashboard.views.overview import since
-from wherry.dashboard.widgets import badge, box, card, state, table
+from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.rows import parse_epoch_s
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.source import escape_field_value
+from wherry.dashboard.views.overview import age_cell
+from wherry.dashboard.widgets import badge, box, card, placeholder, table
 
 MAX_EVENTS: Final = 200
 
 
-async def show_events(session: Session, subject: Subject) -> None:
+async def show_events(session: ViewSession, subject: ShownObject) -> None:
     """Draw the Events, the newest first, and keep them current."""
-    fields = f"involvedObject.name={escaped(subject.name)},involvedObject.kind={subject.kind.kind}"
+    fields = f"involvedObject.name={escape_field_value(subject.name)},involvedObject.kind={subject.kind.kind}"
     place = box("w-part w-loading")
-    async with aclosing(session.follow(EVENT, subject.namespace, fields=fields)) as lists:
+    async with aclosing(session.list_and_watch(EVENT, subject.namespace, fields=fields)) as lists:
         async for events in lists:
             # Node agents give a node's name as its uid.
             own = ("", subject.name, subject.obj["metadata"].get("uid"))
             found = [each for each in events if each["involvedObject"].get("uid", "") in own]
-            found.sort(key=lambda event: epoch_s(_last_seen(event)) or 0)
+            found.sort(key=lambda event: parse_epoch_s(_last_seen(event)) or 0)
             with place.clear().classes(remove="w-loading"), card(flush=True):
                 if not found:
-                    state(
+                    placeholder(
                         "inbox",
                         "No events",
                         "By default the API server keeps an event for an hour.",
@@ -38,7 +38,7 @@ async def show_events(session: Session, subject: Subject) -> None:
                     ("Last seen", "Reason", "Count", "From", "Message"),
                     (
                         (
-                            since(session, _last_seen(each)),
+                            age_cell(session, _last_seen(each)),
                             partial(
                                 badge,
                                 each.get("reason") or each.get("type") or "Normal",

@@ -15,13 +15,13 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta, Node
 from wherry.dashboard.rows import SEVERITY, Tone
-from wherry.dashboard.session import Session
-from wherry.dashboard.views.kinds import title_of
-from wherry.dashboard.views.why import show_answer, show_ref
-from wherry.dashboard.widgets import box, card, heading, link, state, text
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.views.kinds import plural_title
+from wherry.dashboard.views.why import show_answer, show_object_link
+from wherry.dashboard.widgets import box, card, heading, link, placeholder, text
 from wherry.explain.reader import CachedReader, Source
-from wherry.explain.survey import Problem, Survey, survey
-from wherry.scheduler.cache.resource import Resources, requests_of, resources_of
+from wherry.explain.survey import Survey, SurveyProblem, run_survey
+from wherry.scheduler.cache.resource import Resources, parse_resource_list, requests_of
 from wherry.scheduler.views import Pod
 
 _COUNTED: Final = (k.NODE, k.POD, k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.JOB, k.SERVICE)
@@ -33,7 +33,7 @@ MAX_PODS: Final = 120
 
 
 @dataclass(frozen=True, slots=True)
-class Placed:
+class NodeWithPods:
     """A node on the Home page, with its pods of the chosen namespace and their total requests.
 
     `node` is None if the user may not read it, and for the group of unscheduled pods.
@@ -46,24 +46,24 @@ class Placed:
 
 
 @dataclass(frozen=True, slots=True)
-class Overview:
+class HomeOverview:
     """The data of the Home page, except metrics: problems, object counts by health, and nodes."""
 
     survey: Survey
     counts: Mapping[Kind, Counter[Tone]]
-    nodes: Sequence[Placed]
+    nodes: Sequence[NodeWithPods]
 
 
-class Nodes(ui.element, component="../static/nodes.js"):
+class NodesWidget(ui.element, component="../static/nodes.js"):
     """The Home page's UI component that draws each node with its pods and load."""
 
 
-def look(namespace: str, reader: CachedReader) -> Overview:
+def gather_overview(namespace: str, reader: CachedReader) -> HomeOverview:
     """Gather the Home page's problems, counts and nodes for `namespace`.
 
     The counts and nodes reuse the lists that the problem survey has cached in `reader`.
     """
-    found = survey(reader, namespace)
+    found = run_survey(reader, namespace)
     tones: dict[tuple[Kind, str, str], Tone] = {
         (ref.kind, ref.namespace, ref.name): problem.answer.state
         for problem in reversed(found.problems)  # the broken ones come first, and win
@@ -73,11 +73,13 @@ def look(namespace: str, reader: CachedReader) -> Overview:
     counts: dict[Kind, Counter[Tone]] = {}
     for kind in _COUNTED:
         with suppress(ForbiddenError, NotFoundError):
-            metas = [each.metadata for each in reader.all(kind, Meta, namespace)]
+            metas = [each.metadata for each in reader.list_objects(kind, Meta, namespace)]
             counts[kind] = Counter(tones.get((kind, m.namespace, m.name), "fine") for m in metas)
-    nodes = {n.metadata.name: n for n in (reader.all(k.NODE, Node) if k.NODE in counts else ())}
+    nodes = {
+        n.metadata.name: n for n in (reader.list_objects(k.NODE, Node) if k.NODE in counts else ())
+    }
     pods: dict[str, list[Pod]] = defaultdict(list, {name: [] for name in nodes})
-    for pod in reader.all(k.POD, Pod, namespace) if k.POD in counts else ():
+    for pod in reader.list_objects(k.POD, Pod, namespace) if k.POD in counts else ():
         if not pod.finished:
             pods[pod.spec.node_name].append(pod)
     placed = []
@@ -87,12 +89,14 @@ def look(namespace: str, reader: CachedReader) -> Overview:
         asked = [requests_of(pod.spec) for pod in own]
         total = Resources(sum(a.cpu_millicores for a in asked), sum(a.memory_bytes for a in asked))
         squares.sort(key=lambda square: (SEVERITY[square[0]], square))
-        placed.append(Placed(name, nodes.get(name), squares, total))
-    placed.sort(key=lambda p: (SEVERITY[_condition(p)[0]] > 1, not p.name, len(p.name), p.name))
-    return Overview(found, counts, placed)
+        placed.append(NodeWithPods(name, nodes.get(name), squares, total))
+    placed.sort(
+        key=lambda p: (SEVERITY[_node_tone_and_note(p)[0]] > 1, not p.name, len(p.name), p.name)
+    )
+    return HomeOverview(found, counts, placed)
 
 
-def _condition(placed: Placed) -> tuple[Tone, str]:
+def _node_tone_and_note(placed: NodeWithPods) -> tuple[Tone, str]:
     pods = f"{len(placed.pods)} pod{'' if len(placed.pods) == 1 else 's'}"
     if placed.node is None:
         return "plain", pods
@@ -101,15 +105,21 @@ def _condition(placed: Placed) -> tuple[Tone, str]:
     return ("waiting", f"Cordoned, {pods}") if placed.node.spec.unschedulable else ("fine", pods)
 
 
-async def show_home(session: Session) -> None:
+async def show_home(session: ViewSession) -> None:
     """Draw the Home page (problems, object counts and nodes), and keep it current."""
     # Evidence takes requests for each workload, so the first picture comes without it.
     left_out = chain([get_args(Source) if session.at is None else ()], repeat(()))
 
-    async def read() -> tuple[Overview, dict[str, Resources], bool]:
+    async def read() -> tuple[HomeOverview, dict[str, Resources], bool]:
         without = next(left_out)
-        overview = await session.read(partial(look, session.namespace), without=without)
-        return overview, await _usage(session) if k.NODE in overview.counts else {}, not without
+        overview = await session.run_explainer(
+            partial(gather_overview, session.namespace), without=without
+        )
+        return (
+            overview,
+            await _read_node_usage(session) if k.NODE in overview.counts else {},
+            not without,
+        )
 
     with heading(
         "Home", f"namespace {session.namespace}" if session.namespace else "all namespaces"
@@ -120,11 +130,11 @@ async def show_home(session: Session) -> None:
     with box("w-home"):
         problems = box("w-part w-loading")
         with box("w-part") as right, card("Nodes", note, flush=True):
-            nodes = Nodes()
+            nodes = NodesWidget()
             nodes.props["nodes"] = []
-            more = link("", session.url_of(k.NODE), "w-more")
+            more = link("", session.object_url(k.NODE), "w-more")
     right.visible = False
-    shown: Overview | None = None
+    shown: HomeOverview | None = None
     was_complete = False
     async with aclosing(session.poll(read)) as results:
         async for overview, usage, complete in results:
@@ -135,29 +145,33 @@ async def show_home(session: Session) -> None:
                 with problems.clear().classes(remove="w-loading"):
                     _show_problems(session, overview.survey, complete=complete)
             shown, was_complete = overview, complete
-            nodes.props["nodes"] = [_node(session, p, usage) for p in overview.nodes[:MAX_NODES]]
+            nodes.props["nodes"] = [
+                _node_props(session, p, usage) for p in overview.nodes[:MAX_NODES]
+            ]
             more.text = f"{len(overview.nodes) - MAX_NODES} more nodes"
             more.visible, right.visible = len(overview.nodes) > MAX_NODES, bool(overview.nodes)
 
 
-async def _usage(session: Session) -> dict[str, Resources]:
+async def _read_node_usage(session: ViewSession) -> dict[str, Resources]:
     """Return CPU and memory usage by node name; empty for a past time or without metrics."""
     kind = session.cluster.kinds.get(_NODE_METRICS)
     with suppress(WherryError):
         found = await session.list(kind) if kind and session.at is None else ()
-        return {each["metadata"]["name"]: resources_of(each["usage"]) for each in found}
+        return {each["metadata"]["name"]: parse_resource_list(each["usage"]) for each in found}
     return {}
 
 
-def _node(session: Session, placed: Placed, usage: Mapping[str, Resources]) -> dict[str, Any]:
-    tone, note = _condition(placed)
+def _node_props(
+    session: ViewSession, placed: NodeWithPods, usage: Mapping[str, Resources]
+) -> dict[str, Any]:
+    tone, note = _node_tone_and_note(placed)
     load = []
-    offered = resources_of(placed.node.status.allocatable if placed.node else {})
+    offered = parse_resource_list(placed.node.status.allocatable if placed.node else {})
     for title, resource in (("CPU", "cpu"), ("Memory", "memory")):
-        if whole := offered.of(resource):
-            asked = round(100 * placed.requested.of(resource) / whole)
+        if whole := offered.amount_for(resource):
+            asked = round(100 * placed.requested.amount_for(resource) / whole)
             used = (
-                round(100 * usage[placed.name].of(resource) / whole)
+                round(100 * usage[placed.name].amount_for(resource) / whole)
                 if placed.name in usage
                 else None
             )
@@ -165,23 +179,23 @@ def _node(session: Session, placed: Placed, usage: Mapping[str, Resources]) -> d
             load.append((title, used, asked, by if used is None else f"{used}% used, {by}"))
     return {
         "name": placed.name or "Not scheduled",
-        "url": session.url_of(k.NODE, placed.name) if placed.node else "",
+        "url": session.object_url(k.NODE, placed.name) if placed.node else "",
         "tone": tone,
         "note": note,
         "load": load,
         "pods": [
-            (f"{namespace}/{name}", state, session.url_of(k.POD, name, namespace))
+            (f"{namespace}/{name}", state, session.object_url(k.POD, name, namespace))
             for state, namespace, name in placed.pods[:MAX_PODS]
         ],
         "more": max(0, len(placed.pods) - MAX_PODS),
     }
 
 
-def _show_counts(session: Session, counts: Mapping[Kind, Counter[Tone]]) -> None:
+def _show_counts(session: ViewSession, counts: Mapping[Kind, Counter[Tone]]) -> None:
     for kind, tones in counts.items():
         if tones or kind == k.POD:
-            with box("w-card w-tile", "a", href=session.url_of(kind)):
-                text(title_of(kind), "w-muted")
+            with box("w-card w-tile", "a", href=session.object_url(kind)):
+                text(plural_title(kind), "w-muted")
                 with box("w-row"):
                     text(f"{tones.total():,}", "w-figure")
                     for tone in ("broken", "waiting"):
@@ -192,7 +206,7 @@ def _show_counts(session: Session, counts: Mapping[Kind, Counter[Tone]]) -> None
                         box(f"w-{each}", "i").style(f"flex-grow: {tones[each]}")
 
 
-def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
+def _show_problems(session: ViewSession, found: Survey, *, complete: bool) -> None:
     count = len(found.problems)
     with card(
         "What is wrong", f"{count} cause{'s' if count > 1 else ''}" if count else "", flush=True
@@ -204,7 +218,7 @@ def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
         if not complete:
             text("Reading logs, sockets and the history…", "w-more w-muted")
         elif not count:
-            state(
+            placeholder(
                 "check_circle",
                 "Nothing is wrong",
                 "No problem was found in workloads, Services and PVCs.",
@@ -217,15 +231,15 @@ def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
         if found.unchecked:
             text(f"Not checked: {'; '.join(found.unchecked)}.", "w-more w-muted")
         served = (kind for kind in found.unread if kind.qualified in session.cluster.kinds)
-        if names := ", ".join(map(title_of, served)):
+        if names := ", ".join(map(plural_title, served)):
             text(f"Not checked, because you may not list them: {names}.", "w-more w-muted")
 
 
-def _show_affected(session: Session, problem: Problem) -> None:
+def _show_affected(session: ViewSession, problem: SurveyProblem) -> None:
     if problem.affected:
         with box("w-affected w-muted"):
             text("Affects")
             for ref in problem.affected[:3]:
-                show_ref(session, ref)
+                show_object_link(session, ref)
             if len(problem.affected) > 3:
                 text(f"and {len(problem.affected) - 3:,} more")

@@ -5,10 +5,10 @@ from contextlib import aclosing
 from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.api.yaml_text import encode_all
-from wherry.dashboard.extension import Subject
+from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.secret import decode_values, hide_values
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Yaml, box, button, card, icon, text
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import YamlView, box, button, card, icon, text
 
 
 def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
@@ -20,7 +20,7 @@ def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
     return encode_all([head | {name: obj[name] for name in rest}], allow_unicode=True)
 
 
-async def show_yaml(session: Session, subject: Subject) -> None:
+async def show_yaml(session: ViewSession, subject: ShownObject) -> None:
     """Draw an object's YAML tab, and keep it current.
 
     A Secret's values are sent to the browser only after a click.
@@ -52,7 +52,7 @@ async def show_yaml(session: Session, subject: Subject) -> None:
             with box("w-button w-quiet w-copy", "button", type="button"):
                 icon("content_copy")
                 text("Copy")
-        code = Yaml()
-    async with aclosing(subject.versions()) as versions:
+        code = YamlView()
+    async with aclosing(subject.watch_versions()) as versions:
         async for _ in versions:
             draw()

@@ -11,47 +11,49 @@ from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.dashboard import catalogue
-from wherry.dashboard.extension import Action, Subject, Tab, permitted
-from wherry.dashboard.session import Session, contained
-from wherry.dashboard.source import escaped
+from wherry.dashboard.extension import ObjectAction, ObjectTab, ShownObject, filter_permitted
+from wherry.dashboard.session import ViewSession, run_with_error_display
+from wherry.dashboard.source import escape_field_value
 from wherry.dashboard.views.changes import show_changes
 from wherry.dashboard.views.events import show_events
-from wherry.dashboard.views.kinds import title_of
+from wherry.dashboard.views.kinds import plural_title
 from wherry.dashboard.views.manifest import show_yaml
 from wherry.dashboard.views.overview import show_overview
-from wherry.dashboard.widgets import badge, box, button, card, link, state, text
+from wherry.dashboard.widgets import badge, box, button, card, link, placeholder, text
 
 _FIRST: Final = (
-    Tab("", "Overview", show_overview, past=True),
-    Tab("events", "Events", show_events, past=True),
-    Tab("yaml", "YAML", show_yaml, past=True),
+    ObjectTab("", "Overview", show_overview, past=True),
+    ObjectTab("events", "Events", show_events, past=True),
+    ObjectTab("yaml", "YAML", show_yaml, past=True),
 )
-_HISTORY: Final = Tab("history", "History", show_changes, past=True)
+_HISTORY: Final = ObjectTab("history", "History", show_changes, past=True)
 
 
-async def show_object(session: Session, kind: Kind, name: str, namespace: str) -> None:
+async def show_object(session: ViewSession, kind: Kind, name: str, namespace: str) -> None:
     """Draw an object's detail page with its buttons and tabs, and follow the object's changes."""
-    subject = Subject(kind, name, namespace, {})
-    found = await _get(session, subject)
+    subject = ShownObject(kind, name, namespace, {})
+    found = await _get_if_exists(session, subject)
     with box("w-heading", "header"):
         with box("w-crumbs w-muted", "nav", aria_label="Path"):
-            link(title_of(kind), session.url_of(kind))
+            link(plural_title(kind), session.object_url(kind))
             if namespace:
-                link(namespace, session.url_of(kind, ns=namespace))
+                link(namespace, session.object_url(kind, ns=namespace))
         text(name, tag="h1")
         mark = badge("", "broken")
         mark.visible = False
         tools = box("w-tools")
     if found is None:
-        await _show_absent(session, subject)
+        await _show_not_found(session, subject)
         return
     subject.update(found)
     await _show_tabs(session, subject)
     if session.at is not None:
         return
-    actions = await permitted(catalogue.ACTIONS, partial(_may, session, subject))
-    shown: Sequence[Action] = ()
-    async with aclosing(_versions(session, subject)) as versions:
+    actions = await filter_permitted(
+        catalogue.ACTIONS, partial(_is_action_allowed, session, subject)
+    )
+    shown: Sequence[ObjectAction] = ()
+    async with aclosing(_watch_versions(session, subject)) as versions:
         async for obj in versions:
             subject.update(obj or subject.obj)
             mark.text = "Being deleted" if obj else "Deleted"
@@ -62,72 +64,78 @@ async def show_object(session: Session, kind: Kind, name: str, namespace: str) -
                 _show_actions(session, subject, shown, tools)
 
 
-async def _get(session: Session, subject: Subject) -> Json | None:
+async def _get_if_exists(session: ViewSession, subject: ShownObject) -> Json | None:
     with suppress(NotFoundError):
         return await session.get(subject.kind, subject.name, subject.namespace)
     return None
 
 
-async def _versions(session: Session, subject: Subject) -> AsyncGenerator[Json | None, None]:
+async def _watch_versions(
+    session: ViewSession, subject: ShownObject
+) -> AsyncGenerator[Json | None, None]:
     """Yield the object after each change, and None while there is none of this name."""
     yield subject.obj or None
-    fields = f"metadata.name={escaped(subject.name)}"
+    fields = f"metadata.name={escape_field_value(subject.name)}"
     with suppress(ForbiddenError, BadRequestError):  # a user may have `get` without `list`
         async with aclosing(
-            session.follow(subject.kind, subject.namespace, fields=fields)
+            session.list_and_watch(subject.kind, subject.namespace, fields=fields)
         ) as lists:
             async for found in lists:
                 yield next((o for o in found if o["metadata"]["name"] == subject.name), None)
-    async with aclosing(session.poll(partial(_get, session, subject))) as versions:
+    async with aclosing(session.poll(partial(_get_if_exists, session, subject))) as versions:
         async for obj in versions:
             yield obj
 
 
-async def _show_absent(session: Session, subject: Subject) -> None:
+async def _show_not_found(session: ViewSession, subject: ShownObject) -> None:
     """Draw Not found with the object's history, and reload the page once the object exists."""
     about = f"{subject.kind.kind} of this name"
     with card():
         if session.at is None:
-            state("search_off", "Not found", f"There is no {about}. It is shown once there is one.")
+            placeholder(
+                "search_off", "Not found", f"There is no {about}. It is shown once there is one."
+            )
         else:
-            state("search_off", "Not there at that moment", f"There was no {about}.")
+            placeholder("search_off", "Not there at that moment", f"There was no {about}.")
     if session.cluster.span:
-        session.part(partial(show_changes, session, subject))
+        session.spawn_subview(partial(show_changes, session, subject))
     if session.at is None:
-        async with aclosing(_versions(session, subject)) as versions:
+        async with aclosing(_watch_versions(session, subject)) as versions:
             async for obj in versions:
                 if obj:
                     async with subject.writing:
-                        session.go(session.place.url)
+                        session.navigate(session.place.url)
                     return
 
 
-async def _show_tabs(session: Session, subject: Subject) -> None:
+async def _show_tabs(session: ViewSession, subject: ShownObject) -> None:
     history = [_HISTORY] if session.cluster.span else []
     every = (*_FIRST, *history, *catalogue.TABS)
     tabs = [tab for tab in every if (tab.past or session.at is None) and tab.applies(subject)]
-    tabs = await permitted(tabs, lambda tab: tab.allowed and tab.allowed(session, subject))
+    tabs = await filter_permitted(tabs, lambda tab: tab.allowed and tab.allowed(session, subject))
     chosen = next((tab for tab in tabs if tab.name == session.place.query.get("tab")), tabs[0])
     with box("w-tabs", "nav", aria_label="Tabs"):
         for number, tab in enumerate(tabs, 1):
-            url = session.url_of(subject.kind, subject.name, subject.namespace, tab=tab.name)
+            url = session.object_url(subject.kind, subject.name, subject.namespace, tab=tab.name)
             current = "page" if tab is chosen else None
             text(tab.title, "w-tab", "a", href=url, aria_current=current, data_key=number)
-    session.spawn(contained(box("w-panel"), partial(chosen.view, session, subject)))
+    session.spawn(run_with_error_display(box("w-panel"), partial(chosen.view, session, subject)))
 
 
-def _may(session: Session, subject: Subject, action: Action) -> Awaitable[bool]:
+def _is_action_allowed(
+    session: ViewSession, subject: ShownObject, action: ObjectAction
+) -> Awaitable[bool]:
     if action.allowed:
         return action.allowed(session, subject)
-    return session.may(
+    return session.is_allowed(
         action.verb, subject.kind, subject.namespace, action.subresource, subject.name
     )
 
 
 def _show_actions(
-    session: Session, subject: Subject, actions: Sequence[Action], tools: ui.element
+    session: ViewSession, subject: ShownObject, actions: Sequence[ObjectAction], tools: ui.element
 ) -> None:
-    def run(action: Action) -> None:
+    def run_action(action: ObjectAction) -> None:
         with tools.parent_slot or tools:  # a dialog outlasts the buttons, which may be drawn anew
             session.spawn(action.run(session, subject))
 
@@ -135,7 +143,7 @@ def _show_actions(
         for action in actions:
             button(
                 action.title,
-                partial(run, action),
+                partial(run_action, action),
                 symbol=action.icon,
                 look="danger" if action.danger else "",
             )

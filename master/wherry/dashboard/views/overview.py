@@ -10,18 +10,28 @@ import orjson
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import WherryError
-from wherry.dashboard.extension import Subject
+from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.observe.pods import WORKLOADS
-from wherry.dashboard.rows import Tone, columns_of, epoch_s, rows_of, tone_of
+from wherry.dashboard.rows import Tone, health_tone, parse_columns, parse_epoch_s, parse_rows
 from wherry.dashboard.secret import hide_values
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import TABLE, Query
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.source import TABLE, ListQuery
 from wherry.dashboard.views.data import show_data
 from wherry.dashboard.views.table import show_table
 from wherry.dashboard.views.tree import show_tree
 from wherry.dashboard.views.why import show_why
-from wherry.dashboard.widgets import Ago, Cell, badge, box, card, facts, link, table, text
-from wherry.scheduler.cache.resource import amount
+from wherry.dashboard.widgets import (
+    AgeLabel,
+    Cell,
+    badge,
+    box,
+    card,
+    definition_list,
+    link,
+    table,
+    text,
+)
+from wherry.scheduler.cache.resource import parse_amount
 from wherry.scheduler.explain.change import amount_text
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
@@ -29,26 +39,26 @@ _LONGEST: Final = 300
 _SPEC_COLUMNS: Final = ("Image", "Ports", "Requests", "Limits")
 
 
-async def show_overview(session: Session, subject: Subject) -> None:
+async def show_overview(session: ViewSession, subject: ShownObject) -> None:
     """Draw an object's Overview tab, and keep it current."""
-    session.part(partial(show_why, session, subject))
+    session.spawn_subview(partial(show_why, session, subject))
     with box("w-columns"):
         about = box("w-part")
         if subject.kind == k.NODE:
             _show_capacity(subject.obj)
         else:
-            session.part(partial(show_tree, session, subject))
+            session.spawn_subview(partial(show_tree, session, subject))
     if subject.kind in (k.CONFIG_MAP, k.SECRET):
-        session.part(partial(show_data, session, subject))
-    if pods := _pods_of(subject):
-        session.part(partial(show_table, session, pods, "Pods"), "w-part w-card")
+        session.spawn_subview(partial(show_data, session, subject))
+    if pods := _related_pods_query(subject):
+        session.spawn_subview(partial(show_table, session, pods, "Pods"), "w-part w-card")
     below = box("w-part")
-    async with aclosing(subject.versions()) as versions:
+    async with aclosing(subject.watch_versions()) as versions:
         async for obj in versions:
-            cells = await _cells(session, subject)
+            cells = await _wide_column_cells(session, subject)
             meta = (hide_values(obj) if subject.kind == k.SECRET else obj)["metadata"]
             with about.clear(), card("Details"):
-                facts([*cells, *_metadata(session, subject, meta)])
+                definition_list([*cells, *_metadata_cells(session, subject, meta)])
             with below.clear():
                 if subject.kind == k.POD:
                     _show_containers(obj)
@@ -61,66 +71,70 @@ def _show_capacity(node: Json) -> None:
     status = node.get("status") or {}
     capacity, allocatable = status.get("capacity") or {}, status.get("allocatable") or {}
 
-    def shown(name: str, quantity: str) -> str:
-        return amount_text(name, amount(name, quantity))
+    def format_quantity(name: str, quantity: str) -> str:
+        return amount_text(name, parse_amount(name, quantity))
 
     rows = [
-        (n, shown(n, q), shown(n, allocatable.get(n, q)))
+        (n, format_quantity(n, q), format_quantity(n, allocatable.get(n, q)))
         for n, q in capacity.items()
-        if amount(n, q)
+        if parse_amount(n, q)
     ]
     with box("w-part"), card("Capacity", flush=True):
         table(("Resource", "Capacity", "Allocatable"), rows)
 
 
-def since(session: Session, time: object, suffix: str = "") -> Cell:
+def age_cell(session: ViewSession, time: object, suffix: str = "") -> Cell:
     """Return a table cell that shows the age of the RFC 3339 timestamp `time`; "" if invalid."""
-    at = epoch_s(time)
-    return partial(Ago, at, session.now, live=session.at is None, suffix=suffix) if at else ""
+    at = parse_epoch_s(time)
+    return partial(AgeLabel, at, session.now, live=session.at is None, suffix=suffix) if at else ""
 
 
-def _pods_of(subject: Subject) -> Query | None:
+def _related_pods_query(subject: ShownObject) -> ListQuery | None:
     """Return the query for the pods of a Node, Namespace or Service; None for other objects."""
     if subject.kind == k.NODE:
-        return Query(k.POD, fields=f"spec.nodeName={subject.name}")
+        return ListQuery(k.POD, fields=f"spec.nodeName={subject.name}")
     if subject.kind == k.NAMESPACE:
-        return Query(k.POD, subject.name)
+        return ListQuery(k.POD, subject.name)
     if subject.kind == k.SERVICE and (selector := subject.obj["spec"].get("selector")):
-        return Query(k.POD, subject.namespace, ",".join(f"{a}={b}" for a, b in selector.items()))
+        return ListQuery(
+            k.POD, subject.namespace, ",".join(f"{a}={b}" for a, b in selector.items())
+        )
     return None
 
 
-async def _cells(session: Session, subject: Subject) -> list[tuple[str, Cell]]:
+async def _wide_column_cells(session: ViewSession, subject: ShownObject) -> list[tuple[str, Cell]]:
     """Return the object's `kubectl get -o wide` columns as (name, cell), but for name and age."""
     found: list[tuple[str, Cell]] = []
     with suppress(WherryError):
         raw = await session.source.get(subject.kind, subject.name, subject.namespace, TABLE)
-        columns = columns_of(document := orjson.loads(raw))
-        for row in rows_of(document, columns, session.now):
+        columns = parse_columns(document := orjson.loads(raw))
+        for row in parse_rows(document, columns, session.now):
             for column, cell in zip(columns, row.cells, strict=True):
                 if column.name in ("Name", "Age", "Created At") or cell == "<none>":
                     continue
                 if not isinstance(cell, str):
                     found.append((column.name, partial(_show_age, session, *cell)))
                 elif column.name == "Node" and subject.kind == k.POD:
-                    found.append(("Node", partial(link, cell, session.url_of(k.NODE, cell))))
+                    found.append(("Node", partial(link, cell, session.object_url(k.NODE, cell))))
                 else:
                     found.append((column.name, cell))
     return found
 
 
-def _show_age(session: Session, before: str, at: float, after: str) -> None:
+def _show_age(session: ViewSession, before: str, at: float, after: str) -> None:
     text(before)
-    Ago(at, session.now, live=session.at is None, suffix=after)
+    AgeLabel(at, session.now, live=session.at is None, suffix=after)
 
 
-def _metadata(session: Session, subject: Subject, meta: Json) -> list[tuple[str, Cell]]:
-    def labels() -> None:
+def _metadata_cells(
+    session: ViewSession, subject: ShownObject, meta: Json
+) -> list[tuple[str, Cell]]:
+    def draw_labels() -> None:
         with box("w-chips"):
             for pair in map("=".join, meta["labels"].items()):
-                text(pair, "w-chip", "a", href=session.url_of(subject.kind, q=pair))
+                text(pair, "w-chip", "a", href=session.object_url(subject.kind, q=pair))
 
-    def annotations() -> None:
+    def draw_annotations() -> None:
         for name, value in notes.items():
             with box():
                 text(f"{name}: ", "w-muted")
@@ -128,9 +142,9 @@ def _metadata(session: Session, subject: Subject, meta: Json) -> list[tuple[str,
 
     notes = {a: b for a, b in (meta.get("annotations") or {}).items() if a != LAST_APPLIED}
     return [
-        ("Created", since(session, meta.get("creationTimestamp"), " ago")),
-        ("Labels", labels if meta.get("labels") else ""),
-        ("Annotations", annotations if notes else ""),
+        ("Created", age_cell(session, meta.get("creationTimestamp"), " ago")),
+        ("Labels", draw_labels if meta.get("labels") else ""),
+        ("Annotations", draw_annotations if notes else ""),
         ("Finalizers", ", ".join(meta.get("finalizers") or ())),
     ]
 
@@ -174,11 +188,11 @@ def _spec_cells(container: Json) -> tuple[str, ...]:
     return (
         container.get("image", ""),
         ", ".join(f"{p['containerPort']}/{p.get('protocol', 'TCP')}" for p in ports),
-        *(_amounts(resources.get(bound) or {}) for bound in ("requests", "limits")),
+        *(_format_amounts(resources.get(bound) or {}) for bound in ("requests", "limits")),
     )
 
 
-def _amounts(amounts: Mapping[str, str]) -> str:
+def _format_amounts(amounts: Mapping[str, str]) -> str:
     return ", ".join(f"{name} {amount}" for name, amount in amounts.items())
 
 
@@ -190,10 +204,10 @@ def _container_state(status: Json) -> tuple[str, Tone]:
         code = ended.get("exitCode", 0)
         return f"{ended.get('reason') or 'Ended'} ({code})", "broken" if code else "plain"
     reason = (state.get("waiting") or {}).get("reason") or "Waiting"
-    return reason, "broken" if tone_of({"Status": reason}) == "broken" else "waiting"
+    return reason, "broken" if health_tone({"Status": reason}) == "broken" else "waiting"
 
 
-def _show_conditions(session: Session, obj: Json) -> None:
+def _show_conditions(session: ViewSession, obj: Json) -> None:
     status: Any = obj.get("status")  # that of a custom object may have any shape
     listed = status.get("conditions") if isinstance(status, dict) else None
     conditions = [c for c in listed if isinstance(c, dict)] if isinstance(listed, list) else []
@@ -204,7 +218,7 @@ def _show_conditions(session: Session, obj: Json) -> None:
                 (
                     (
                         *(str(each.get(name, "")) for name in ("type", "status")),
-                        since(session, each.get("lastTransitionTime")),
+                        age_cell(session, each.get("lastTransitionTime")),
                         *(str(each.get(name) or "") for name in ("reason", "message")),
                     )
                     for each in conditions

@@ -7,23 +7,23 @@ from typing import Final
 
 import msgspec
 
-from wherry.addons.helm.release import Record, Summary
-from wherry.addons.helm.views import BlockedError, Stored
+from wherry.addons.helm.release import ChartSummary, ReleaseRecord
+from wherry.addons.helm.views import BlockedError, DataObject
 from wherry.api import Json
 from wherry.api.kinds import SECRET
-from wherry.dashboard.actions.plans import command_line
-from wherry.dashboard.extension import Page
+from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.extension import DashboardPage
 from wherry.dashboard.rows import Tone
-from wherry.dashboard.session import Session
+from wherry.dashboard.session import ViewSession
 from wherry.dashboard.widgets import (
-    Ago,
+    AgeLabel,
     Cell,
     badge,
     box,
     card,
-    command,
+    copyable_command,
     heading,
-    state,
+    placeholder,
     table,
 )
 
@@ -31,26 +31,26 @@ _TONES: Final[dict[str, Tone]] = {"deployed": "fine", "failed": "broken", "unins
 _HEAD: Final = ("Name", "Namespace", "Revision", "Updated", "Status", "Chart", "App version")
 
 
-async def _releases(session: Session) -> None:
+async def _show_releases_page(session: ViewSession) -> None:
     with heading("Helm releases"):
         pass
     place = box("w-part")
     where = ("-n", session.namespace) if session.namespace else ("-A",)
     flags = [flag.replace("--context", "--kube-context", 1) for flag in session.cluster.flags]
-    command(command_line(flags, ("list", *where), program="helm"))
+    copyable_command(format_command_line(flags, ("list", *where), program="helm"))
     labels = "owner=helm,status!=superseded"
-    async with aclosing(session.follow(SECRET, session.namespace, labels=labels)) as lists:
+    async with aclosing(session.list_and_watch(SECRET, session.namespace, labels=labels)) as lists:
         async for secrets in lists:
             with place.clear(), card(flush=True):
-                if records := _newest(secrets):
-                    table(_HEAD, (_row(session, record) for record in records))
+                if records := _latest_revisions(secrets):
+                    table(_HEAD, (_release_row(session, record) for record in records))
                 else:
-                    state("sailing", "No releases")
+                    placeholder("sailing", "No releases")
 
 
-def _newest(secrets: Iterable[Json]) -> list[Record]:
+def _latest_revisions(secrets: Iterable[Json]) -> list[ReleaseRecord]:
     """Return the last revision of each release."""
-    records = [Record(SECRET, msgspec.convert(each, Stored)) for each in secrets]
+    records = [ReleaseRecord(SECRET, msgspec.convert(each, DataObject)) for each in secrets]
     valid = (each for each in records if each.stored.metadata.labels.get("version", "").isdecimal())
     newest = {
         (each.stored.metadata.namespace, each.stored.metadata.labels.get("name", "")): each
@@ -59,27 +59,27 @@ def _newest(secrets: Iterable[Json]) -> list[Record]:
     return [newest[key] for key in sorted(newest)]
 
 
-def _row(session: Session, record: Record) -> Sequence[Cell]:
+def _release_row(session: ViewSession, record: ReleaseRecord) -> Sequence[Cell]:
     meta, revision = record.stored.metadata, record.revision
-    summary = Summary("(cannot be read)", "")
+    summary = ChartSummary("(cannot be read)", "")
     with suppress(BlockedError):
         summary = record.summary()
     return (
         meta.labels.get("name", ""),
         meta.namespace,
         str(revision.number),
-        partial(Ago, revision.changed_s, session.now, live=True, suffix=" ago"),
+        partial(AgeLabel, revision.changed_s, session.now, live=True, suffix=" ago"),
         partial(badge, revision.status, _TONES.get(revision.status, "waiting")),
         summary.chart,
         summary.app_version,
     )
 
 
-RELEASES: Final = Page(
+RELEASES: Final = DashboardPage(
     "/releases",
     "Helm releases",
     "sailing",
-    _releases,
+    _show_releases_page,
     "Workloads",
-    allowed=lambda session: session.may("list", SECRET, session.namespace),
+    allowed=lambda session: session.is_allowed("list", SECRET, session.namespace),
 )

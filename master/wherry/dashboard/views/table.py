@@ -13,11 +13,11 @@ from wherry.api.kinds import POD, Kind
 from wherry.control.explanation import BROKEN
 from wherry.dashboard.observe.sampler import PERIOD_S, POD_METRICS, read_pod_usage
 from wherry.dashboard.place import object_path
-from wherry.dashboard.rows import Cell, Column, Row, columns_of, rows_of
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import TABLE, Query
-from wherry.dashboard.views.kinds import title_of
-from wherry.explain.ask import judge
+from wherry.dashboard.rows import Cell, Column, ObjectRow, parse_columns, parse_rows
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.source import TABLE, ListQuery
+from wherry.dashboard.views.kinds import plural_title
+from wherry.explain.ask import explain_state
 from wherry.explain.reader import CachedReader, Source
 
 _STATE_COLUMNS: Final = ("Status", "Ready", "Phase", "Type")
@@ -25,53 +25,55 @@ _USAGE_COLUMNS: Final = ("CPU", "Memory")
 _MAX_JUDGED: Final = 20
 
 
-class Grid(ui.element, component="../static/grid.js"):
+class LiveTable(ui.element, component="../static/grid.js"):
     """The UI component for a live table of objects, which `static/grid.js` implements."""
 
 
-async def show_kind(session: Session, kind: Kind) -> None:
+async def show_kind(session: ViewSession, kind: Kind) -> None:
     """Draw the page with all objects of a kind in the chosen namespace."""
     namespace = session.namespace if kind.namespaced else ""
     note = f"in {namespace}" if namespace else "in all namespaces" if kind.namespaced else ""
-    await show_table(session, Query(kind, namespace), title_of(kind), note, page=True)
+    await show_table(session, ListQuery(kind, namespace), plural_title(kind), note, page=True)
 
 
 async def show_table(
-    session: Session, query: Query, title: str, note: str = "", *, page: bool = False
+    session: ViewSession, query: ListQuery, title: str, note: str = "", *, page: bool = False
 ) -> None:
     """Draw a live table of the objects that `query` selects.
 
     With `page`, the table fills the view and keeps its search text in the URL.
     """
-    grid = Grid()
-    grid.props.update(title=title, note=note, plural=title_of(query.kind), page=page)
-    grid.props.update(query=session.url(""), live=session.at is None)
+    grid = LiveTable()
+    grid.props.update(title=title, note=note, plural=plural_title(query.kind), page=page)
+    grid.props.update(query=session.page_url(""), live=session.at is None)
     mixed = query.kind.namespaced and not query.namespace
     columns: Sequence[Column] = ()
     transaction: dict[str, object] = {}
-    waiting: dict[str, Row] = {}
+    waiting: dict[str, ObjectRow] = {}
     stuck: set[str] = set()
 
-    def encoded(key: str, row: Row) -> tuple[object, ...]:
+    def encode_row(key: str, row: ObjectRow) -> tuple[object, ...]:
         row = replace(row, tone="broken") if key in stuck and key in waiting else row
-        return key, *_encoded(session, query.kind, row, columns, mixed=mixed)
+        return key, *_encode_grid_row(session, query.kind, row, columns, mixed=mixed)
 
-    async def judge_waiting() -> None:
+    async def mark_stuck_pods() -> None:
         """Give a pod that is Pending for good the colour that it has on Home."""
 
-        async def read() -> set[str]:
+        async def read_stuck_keys() -> set[str]:
             keys = list(waiting)[:_MAX_JUDGED]
             return (
-                await session.read(partial(_broken, keys), without=get_args(Source))
+                await session.run_explainer(
+                    partial(_broken_pod_keys, keys), without=get_args(Source)
+                )
                 if keys
                 else set()
             )
 
-        async with aclosing(session.poll(read)) as results:
+        async with aclosing(session.poll(read_stuck_keys)) as results:
             async for found in results:
                 changed = (found ^ stuck) & waiting.keys()
                 stuck.symmetric_difference_update(found ^ stuck)
-                if put := [encoded(key, waiting[key]) for key in changed]:
+                if put := [encode_row(key, waiting[key]) for key in changed]:
                     grid.run_method(
                         "transact", transaction | {"reset": False, "put": put, "remove": []}
                     )
@@ -79,17 +81,17 @@ async def show_table(
     judging = measuring = None
     has_usage = query.kind == POD and session.at is None
     has_usage = has_usage and POD_METRICS.qualified in session.cluster.kinds
-    async with aclosing(session.source.changes(replace(query, accept=TABLE))) as changes:
+    async with aclosing(session.source.list_and_watch(replace(query, accept=TABLE))) as changes:
         async for change in changes:
             now = session.now
-            rows: dict[str, Row | None] = {}
+            rows: dict[str, ObjectRow | None] = {}
             for what, document in change.events:
-                newer = columns_of(document) or columns
+                newer = parse_columns(document) or columns
                 if newer != columns and not change.reset:  # its definition was changed
-                    session.go(session.place.url)
+                    session.navigate(session.place.url)
                     return
                 columns = newer
-                for row in rows_of(document, columns, now):
+                for row in parse_rows(document, columns, now):
                     rows[f"{row.namespace} {row.name}"] = None if what == "DELETED" else row
             head = [(c.name, c.wide, c.name in _STATE_COLUMNS) for c in columns]
             if mixed:
@@ -102,20 +104,20 @@ async def show_table(
                 waiting.pop(key, None)
                 if new and new.tone == "waiting" and query.kind == POD:
                     waiting[key] = new
-            put = [encoded(key, row) for key, row in rows.items() if row]
+            put = [encode_row(key, row) for key, row in rows.items() if row]
             transaction = {"columns": head, "reset": change.reset, "more": change.more, "now": now}
             transaction |= {"put": put, "remove": [key for key, row in rows.items() if not row]}
             grid.run_method("transact", transaction)
             if waiting and judging is None:
-                judging = session.spawn(judge_waiting())
+                judging = session.spawn(mark_stuck_pods())
             if has_usage and measuring is None and not change.more:
                 measuring = session.spawn(_show_usage(session, grid, query))
 
 
-async def _show_usage(session: Session, grid: Grid, query: Query) -> None:
+async def _show_usage(session: ViewSession, grid: LiveTable, query: ListQuery) -> None:
     """Keep the cells CPU and Memory current, in the units of `kubectl top`."""
 
-    async def read() -> dict[str, tuple[str, str]]:
+    async def read_usage_cells() -> dict[str, tuple[str, str]]:
         with suppress(WherryError):  # without the right or the metrics, the cells are empty
             used = await read_pod_usage(session.api, query.namespace, query.labels)
             return {
@@ -124,23 +126,23 @@ async def _show_usage(session: Session, grid: Grid, query: Query) -> None:
             }
         return {}
 
-    async with aclosing(session.poll(read, PERIOD_S)) as results:
+    async with aclosing(session.poll(read_usage_cells, PERIOD_S)) as results:
         async for found in results:
             grid.run_method("measure", found)
 
 
-def _broken(keys: Sequence[str], reader: CachedReader) -> set[str]:
+def _broken_pod_keys(keys: Sequence[str], reader: CachedReader) -> set[str]:
     found = set()
     for key in keys:
         namespace, name = key.split(" ")
         with suppress(StatusError):
-            if judge(POD, name, namespace, reader).state == BROKEN:
+            if explain_state(POD, name, namespace, reader).state == BROKEN:
                 found.add(key)
     return found
 
 
-def _encoded(
-    session: Session, kind: Kind, row: Row, columns: Sequence[Column], *, mixed: bool
+def _encode_grid_row(
+    session: ViewSession, kind: Kind, row: ObjectRow, columns: Sequence[Column], *, mixed: bool
 ) -> tuple[str, str, str, Sequence[Cell]]:
     """Return a row as the browser's grid takes it: link path, tone, labels and cells.
 

@@ -16,10 +16,17 @@ from wherry.api import kinds as k
 from wherry.api.errors import StatusError
 from wherry.api.kinds import Kind
 from wherry.api.selectors import format_selector
-from wherry.dashboard.extension import Subject
-from wherry.dashboard.rows import SEVERITY, Row, Tone, columns_of, rows_of, summary_of
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import TABLE, Query
+from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.rows import (
+    SEVERITY,
+    ObjectRow,
+    Tone,
+    parse_columns,
+    parse_rows,
+    summarize_row,
+)
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.source import TABLE, ListQuery
 from wherry.dashboard.views.kinds import is_custom
 from wherry.dashboard.widgets import box, card, link, text
 
@@ -43,7 +50,7 @@ _SEARCH_EVERY_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
-class Branch:
+class TreeNode:
     """An object in the ownership tree; `kind` is None for an owner whose kind is not served."""
 
     kind: Kind | None
@@ -52,15 +59,15 @@ class Branch:
     namespace: str
     tone: Tone = "plain"
     note: str = ""
-    children: tuple["Branch", ...] = ()
+    children: tuple["TreeNode", ...] = ()
     more: int = 0
 
 
-Found = tuple[Branch, Mapping[str, Any]]
+Found = tuple[TreeNode, Mapping[str, Any]]
 """An object, and its metadata."""
 
 
-def grow(root: Found, candidates: Iterable[Found]) -> Branch:
+def build_tree(root: Found, candidates: Iterable[Found]) -> TreeNode:
     """Build the tree of `root`'s dependents from the `ownerReferences` of `candidates`.
 
     Each owner's dependents are sorted with the least healthy first.
@@ -70,25 +77,25 @@ def grow(root: Found, candidates: Iterable[Found]) -> Branch:
         for owner in found[1].get("ownerReferences") or ():
             owned[owner["uid"]].append(found)
 
-    def below(found: Found, levels: int) -> Branch:
+    def build_subtree(found: Found, levels: int) -> TreeNode:
         own = owned.pop(found[1].get("uid", ""), []) if levels else []
         own.sort(key=lambda each: (SEVERITY[each[0].tone], each[0].title, each[0].name))
-        children = tuple(below(each, levels - 1) for each in own[:MAX_CHILDREN])
+        children = tuple(build_subtree(each, levels - 1) for each in own[:MAX_CHILDREN])
         return replace(found[0], children=children, more=len(own) - len(children))
 
-    return below(root, MAX_LEVELS)
+    return build_subtree(root, MAX_LEVELS)
 
 
-class _Family:
+class _OwnershipReader:
     """Reads an object's owners and dependents at each poll, remembering which kinds to list."""
 
-    def __init__(self, session: Session, subject: Subject, *, search: bool) -> None:
+    def __init__(self, session: ViewSession, subject: ShownObject, *, search: bool) -> None:
         self._session = session
         self._subject = subject
         self._kinds = set(_USUAL.get(subject.kind, ()))
         self._search_at = 0.0 if search else float("inf")
 
-    async def read(self) -> Sequence[Branch]:
+    async def read_trees(self) -> Sequence[TreeNode]:
         """Return the ownership trees that contain the object, one for each of its owners."""
         subject, cluster = self._subject, self._session.cluster
         kinds, labels = self._kinds, ""
@@ -96,14 +103,14 @@ class _Family:
             self._search_at = cluster.clock.monotonic() + _SEARCH_EVERY_S
             kinds = {
                 kind
-                for kind in cluster.watchable & await cluster.listable(subject.namespace)
+                for kind in cluster.watchable & await cluster.listable_kinds(subject.namespace)
                 if kind.kind != "Event" and (kind.namespaced or not subject.kind.namespaced)
             }
         elif subject.kind in _SELECTED and self._search_at == float("inf"):
             labels = format_selector(subject.obj["spec"].get("selector") or {})
         candidates = [each for kind in kinds for each in await self._list(kind, labels)]
         itself, _ = await self._get(subject.kind, subject.name)
-        tree = grow((itself, subject.obj["metadata"]), candidates)
+        tree = build_tree((itself, subject.obj["metadata"]), candidates)
         pending = [*tree.children]
         while pending:
             branch = pending.pop()
@@ -114,13 +121,16 @@ class _Family:
             return [tree]
         first, *others = sorted(owners, key=lambda owner: not owner.get("controller"))
         brief = replace(tree, children=(), more=0)
-        return [await self._above(first, tree), *[await self._above(o, brief) for o in others[:5]]]
+        return [
+            await self._add_owners_above(first, tree),
+            *[await self._add_owners_above(o, brief) for o in others[:5]],
+        ]
 
-    async def _above(self, owner: Mapping[str, Any], tree: Branch) -> Branch:
+    async def _add_owners_above(self, owner: Mapping[str, Any], tree: TreeNode) -> TreeNode:
         for _ in range(MAX_LEVELS):
-            kind = self._session.cluster.kind_of(owner["apiVersion"], owner["kind"])
+            kind = self._session.cluster.find_kind(owner["apiVersion"], owner["kind"])
             if kind is None:
-                return Branch(
+                return TreeNode(
                     None, owner["kind"], owner["name"], "", note="not served", children=(tree,)
                 )
             branch, meta = await self._get(kind, owner["name"])
@@ -140,45 +150,49 @@ class _Family:
             raw = await self._session.source.get(kind, name, namespace, TABLE)
         except StatusError as error:
             note = {403: "forbidden", 404: "not found"}.get(error.code, "")
-            return Branch(kind, kind.kind, name, namespace, note=note), {}
-        return self._found(kind, orjson.loads(raw))[0]
+            return TreeNode(kind, kind.kind, name, namespace, note=note), {}
+        return self._nodes_from_table(kind, orjson.loads(raw))[0]
 
     async def _list(self, kind: Kind, labels: str) -> list[Found]:
         found: list[Found] = []
-        query = Query(kind, self._subject.namespace, labels, accept=TABLE)
+        query = ListQuery(kind, self._subject.namespace, labels, accept=TABLE)
         with suppress(StatusError):  # forbidden, not served, or not recorded
-            async with aclosing(self._session.source.pages(query)) as pages:
+            async with aclosing(self._session.source.list_pages(query)) as pages:
                 async for page in pages:
-                    found += self._found(kind, page)
+                    found += self._nodes_from_table(kind, page)
         return found
 
-    def _found(self, kind: Kind, document: Mapping[str, Any]) -> list[Found]:
-        columns = columns_of(document)
+    def _nodes_from_table(self, kind: Kind, document: Mapping[str, Any]) -> list[Found]:
+        columns = parse_columns(document)
 
-        def branch(row: Row) -> Branch:
-            return Branch(
-                kind, kind.kind, row.name, row.namespace, row.tone, summary_of(row, columns)
+        def row_to_node(row: ObjectRow) -> TreeNode:
+            return TreeNode(
+                kind, kind.kind, row.name, row.namespace, row.tone, summarize_row(row, columns)
             )
 
-        return [(branch(row), row.meta) for row in rows_of(document, columns, self._session.now)]
+        return [
+            (row_to_node(row), row.meta) for row in parse_rows(document, columns, self._session.now)
+        ]
 
 
-async def show_tree(session: Session, subject: Subject) -> None:
+async def show_tree(session: ViewSession, subject: ShownObject) -> None:
     """Draw the card with an object's owners and dependents, and keep it current."""
     search = is_custom(subject.kind) or "dependents" in session.place.query
     with card("Owners and dependents", flush=True):
         place = box("w-tree w-loading", "ul")
         if not search:
-            url = session.place.changed(dependents="all").url
+            url = session.place.with_query(dependents="all").url
             link("Search all kinds for dependents", url, "w-more w-muted")
-    async with aclosing(session.poll(_Family(session, subject, search=search).read, 1.0)) as reads:
+    async with aclosing(
+        session.poll(_OwnershipReader(session, subject, search=search).read_trees, 1.0)
+    ) as reads:
         async for trees in reads:
             with place.clear().classes(remove="w-loading"):
                 for tree in trees:
-                    _show_branch(session, subject, tree)
+                    _show_tree_node(session, subject, tree)
 
 
-def _show_branch(session: Session, subject: Subject, branch: Branch) -> None:
+def _show_tree_node(session: ViewSession, subject: ShownObject, branch: TreeNode) -> None:
     with box(tag="li"):
         with box("w-branch"):
             box(f"w-dot w-{branch.tone}", "i")
@@ -186,12 +200,12 @@ def _show_branch(session: Session, subject: Subject, branch: Branch) -> None:
             if branch.kind is None or (branch.kind, branch.name) == (subject.kind, subject.name):
                 text(branch.name, "w-name")
             else:
-                link(branch.name, session.url_of(branch.kind, branch.name, branch.namespace))
+                link(branch.name, session.object_url(branch.kind, branch.name, branch.namespace))
             text(branch.note, f"w-{branch.tone}" if SEVERITY[branch.tone] < 2 else "w-muted")
         if branch.children:
             with box(tag="ul"):
                 for child in branch.children:
-                    _show_branch(session, subject, child)
+                    _show_tree_node(session, subject, child)
                 if branch.more:
                     with box(tag="li"):
                         text(f"and {branch.more:,} more", "w-branch w-muted", "div")

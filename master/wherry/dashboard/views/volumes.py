@@ -12,9 +12,9 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.objects import Pod
 from wherry.api.objects.storage import PersistentVolumeClaim
 from wherry.api.volumes import backup
-from wherry.dashboard.extension import Page
-from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Cell, badge, box, card, heading, link, state, table, text
+from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.session import ViewSession
+from wherry.dashboard.widgets import Cell, badge, box, card, heading, link, placeholder, table, text
 from wherry.explain.reader import CachedReader
 
 MAX_ROWS: Final = 500
@@ -22,23 +22,23 @@ _NAMED_PODS: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
-class _Volume:
+class _ClaimSummary:
     claim: PersistentVolumeClaim
     node: str
     pods: Sequence[str]
     concern: str
 
 
-def _read(namespace: str, reader: CachedReader, *, backups: bool) -> Iterator[_Volume]:
+def _read_claims(namespace: str, reader: CachedReader, *, backups: bool) -> Iterator[_ClaimSummary]:
     users = defaultdict(list)
     with suppress(ForbiddenError):
-        for pod in reader.all(k.POD, Pod, namespace):
+        for pod in reader.list_objects(k.POD, Pod, namespace):
             for volume in pod.spec.volumes:
                 if not pod.finished:
                     users[pod.metadata.namespace, volume.claim_name(pod.metadata)].append(pod)
-    for claim in reader.all(k.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, namespace):
+    for claim in reader.list_objects(k.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, namespace):
         pods = users[claim.metadata.namespace, claim.metadata.name]
-        yield _Volume(
+        yield _ClaimSummary(
             claim,
             ", ".join(sorted({pod.spec.node_name for pod in pods} - {""})),
             [pod.metadata.name for pod in pods],
@@ -46,26 +46,26 @@ def _read(namespace: str, reader: CachedReader, *, backups: bool) -> Iterator[_V
         )
 
 
-async def _volumes(session: Session) -> None:
+async def _show_backups_page(session: ViewSession) -> None:
     with heading("Backups"):
         pass
     place = box("w-part")
     backups = backup.BACKUP_TASK.qualified in session.cluster.kinds
 
-    async def read() -> list[_Volume]:
-        return await session.read(
-            lambda reader: [*_read(session.namespace, reader, backups=backups)]
+    async def read() -> list[_ClaimSummary]:
+        return await session.run_explainer(
+            lambda reader: [*_read_claims(session.namespace, reader, backups=backups)]
         )
 
     async with aclosing(session.poll(read)) as results:
         async for volumes in results:
             with place.clear(), card(flush=True):
-                _show(session, volumes, backups=backups)
+                _show_claims(session, volumes, backups=backups)
 
 
-def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> None:
+def _show_claims(session: ViewSession, volumes: Sequence[_ClaimSummary], *, backups: bool) -> None:
     if not volumes:
-        state("storage", "No PVCs")
+        placeholder("storage", "No PVCs")
         return
     worst_first = sorted(volumes, key=lambda volume: not volume.concern)
     head = (
@@ -79,7 +79,7 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
         "Files",
         "Verified",
     )
-    table(head, (_row(session, volume) for volume in worst_first[:MAX_ROWS]))
+    table(head, (_claim_row(session, volume) for volume in worst_first[:MAX_ROWS]))
     if len(volumes) > MAX_ROWS:
         text(f"{len(volumes) - MAX_ROWS} more: choose a namespace.", "w-more w-muted")
     if not backups:
@@ -89,7 +89,7 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
         )
 
 
-def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
+def _claim_row(session: ViewSession, volume: _ClaimSummary) -> Sequence[Cell]:
     claim, meta = volume.claim, volume.claim.metadata
     notes = meta.annotations
     pods = ", ".join(volume.pods[:_NAMED_PODS])
@@ -97,7 +97,9 @@ def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
         pods += f" and {len(volume.pods) - _NAMED_PODS} more"
     return (
         partial(
-            link, meta.name, session.url_of(k.PERSISTENT_VOLUME_CLAIM, meta.name, meta.namespace)
+            link,
+            meta.name,
+            session.object_url(k.PERSISTENT_VOLUME_CLAIM, meta.name, meta.namespace),
         ),
         meta.namespace,
         partial(badge, claim.status.phase, "fine" if claim.bound else "waiting"),
@@ -109,13 +111,15 @@ def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
     )
 
 
-VOLUMES: Final = Page(
+VOLUMES: Final = DashboardPage(
     "/volumes",
     "Backups",
     "backup",
-    _volumes,
+    _show_backups_page,
     "Data",
     past=True,
     offered=lambda cluster: cluster.is_wherry,
-    allowed=lambda session: session.may("list", k.PERSISTENT_VOLUME_CLAIM, session.namespace),
+    allowed=lambda session: session.is_allowed(
+        "list", k.PERSISTENT_VOLUME_CLAIM, session.namespace
+    ),
 )

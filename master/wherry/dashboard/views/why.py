@@ -9,30 +9,36 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import INGRESS
 from wherry.control.explanation import Ref
 from wherry.dashboard.actions.remedy import show_fix
-from wherry.dashboard.extension import Subject
-from wherry.dashboard.session import Session
+from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.session import ViewSession
 from wherry.dashboard.widgets import box, button, link, table, text, tone_icon
-from wherry.explain.answer import Answer, plain, sentence
-from wherry.explain.ask import ask
+from wherry.explain.answer import Answer, as_sentence, printable_line
+from wherry.explain.ask import explain_with_evidence
 from wherry.explain.references import HTTP_ROUTE
-from wherry.explain.text import arrange, evidence_line, evidence_lines, headline, unchecked_lines
+from wherry.explain.text import (
+    evidence_line,
+    evidence_lines,
+    headline,
+    split_causes_and_effects,
+    unchecked_lines,
+)
 
 _MAX_ROWS: Final = 50
 
 
-def show_ref(session: Session, ref: Ref, classes: str = "") -> None:
+def show_object_link(session: ViewSession, ref: Ref, classes: str = "") -> None:
     """Add a link to an object."""
-    link(str(ref), session.url_of(ref.kind, ref.name, ref.namespace), classes)
+    link(str(ref), session.object_url(ref.kind, ref.name, ref.namespace), classes)
 
 
 def show_answer(
-    session: Session, answer: Answer, *, where: bool = False, ahead: bool = False
+    session: ViewSession, answer: Answer, *, where: bool = False, ahead: bool = False
 ) -> None:
     """Draw a `wherry why` answer: each cause with evidence and remedy, then what it affects.
 
     `where` also names the namespace, and `ahead` what comes next.
     """
-    causes, effects = arrange(answer)
+    causes, effects = split_causes_and_effects(answer)
     with box("w-answer"):
         tone_icon(answer.state)
         with box("w-answer-text"):
@@ -42,29 +48,29 @@ def show_answer(
                         text(each.about.namespace, "w-chip w-namespace")
                     if each.intended:
                         text("Intended", "w-chip w-namespace")
-                    show_ref(session, each.about, "w-name")
-                    said = headline(each).removeprefix(plain(each.subject))
+                    show_object_link(session, each.about, "w-name")
+                    said = headline(each).removeprefix(printable_line(each.kubectl_name))
                     text(said if each.cause else " is affected.")
                 _show_evidence(session, each)
                 if each.helps:
                     with box(tag="p"):
                         text("What helps: ", "w-name")
-                        text(sentence(each.helps))
+                        text(as_sentence(each.helps))
                 if each.fix:
                     show_fix(session, each.fix)
             if ahead and answer.next:
-                text(f"What comes next: {sentence(answer.next)}", "w-muted", "p")
+                text(f"What comes next: {as_sentence(answer.next)}", "w-muted", "p")
             for line in unchecked_lines(answer):
                 text(line, "w-muted", "p")
 
 
-def _show_evidence(session: Session, answer: Answer) -> None:
+def _show_evidence(session: ViewSession, answer: Answer) -> None:
     """Draw an answer's evidence, with links to container logs and to objects' history."""
     about = answer.about
     if answer.output:
-        text("\n".join(map(plain, answer.output)), "w-mono w-output", "div")
+        text("\n".join(map(printable_line, answer.output)), "w-mono w-output", "div")
     if answer.container and about.kind not in (INGRESS, HTTP_ROUTE):
-        url = session.url_of(
+        url = session.object_url(
             about.kind, about.name, about.namespace, tab="logs", container=answer.container
         )
         link(f"Logs of container {answer.container}", url)
@@ -72,24 +78,26 @@ def _show_evidence(session: Session, answer: Answer) -> None:
         with box(tag="p"):
             text(f"{evidence_line(each)} ")
             if (ref := each.about) and each.source == "change" and session.cluster.span:
-                link("History", session.url_of(ref.kind, ref.name, ref.namespace, tab="history"))
+                link(
+                    "History", session.object_url(ref.kind, ref.name, ref.namespace, tab="history")
+                )
     for line in evidence_lines(replace(answer, output=(), evidence=())):
         text(line, "w-muted", "p")
 
 
-async def show_why(session: Session, subject: Subject) -> None:
+async def show_why(session: ViewSession, subject: ShownObject) -> None:
     """Draw the `wherry why` answer for the object, and keep it current."""
     thorough = "details" in session.place.query
-    explain = partial(ask, subject.kind, subject.name, subject.namespace)
+    explain = partial(explain_with_evidence, subject.kind, subject.name, subject.namespace)
 
     async def read() -> Answer | None:
         try:
-            return await session.read(explain, thorough=thorough)
+            return await session.run_explainer(explain, thorough=thorough)
         except NotFoundError:  # the object view says that it was deleted
             return None
 
-    def toggle() -> None:
-        session.go(session.place.changed(details="" if thorough else "1").url)
+    def toggle_details() -> None:
+        session.navigate(session.place.with_query(details="" if thorough else "1").url)
 
     place = box("w-part")
     async with aclosing(session.poll(read, 1.0)) as answers:
@@ -99,7 +107,7 @@ async def show_why(session: Session, subject: Subject) -> None:
                     with box(f"w-card w-why w-why-{answer.state}", "section", aria_label="Why"):
                         with box("w-why-top"):
                             show_answer(session, answer, ahead=True)
-                            button("Less" if thorough else "Details", toggle, look="quiet")
+                            button("Less" if thorough else "Details", toggle_details, look="quiet")
                         if thorough:
                             _show_details(answer)
 
@@ -115,7 +123,8 @@ def _show_details(answer: Answer) -> None:
                 text(details.title.capitalize(), tag="h3")
                 cut = f", the first {_MAX_ROWS} of {len(details.rows)}"
                 text(
-                    each.subject + cut if len(details.rows) > _MAX_ROWS else each.subject, "w-muted"
+                    each.kubectl_name + cut if len(details.rows) > _MAX_ROWS else each.kubectl_name,
+                    "w-muted",
                 )
             head = [name.capitalize() for name in details.head]
             table(head, ([str(cell) for cell in row] for row in details.rows[:_MAX_ROWS]))

@@ -1,10 +1,10 @@
 """Says why an API server that is running cannot read any object. Pure but for its reader."""
 
 from wherry.api.errors import StatusError, UnavailableError
-from wherry.explain.reader import Requester
+from wherry.explain.reader import RawRequester
 
 
-def store_failure(server: Requester) -> str:
+def describe_store_failure(server: RawRequester) -> str:
     """Return cause and remedy if the API server's check of its store fails, else "".
 
     Every user may ask `/readyz`, and it needs no store.

@@ -13,11 +13,11 @@ from wherry.controllers.views import DisruptionBudget
 from wherry.explain.answer import Answer, event_table
 from wherry.explain.cluster.node import explain_node
 from wherry.explain.foreign import actors
-from wherry.explain.foreign.events import quoted, standing_warnings
+from wherry.explain.foreign.events import quote_events, unresolved_warnings
 from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
-from wherry.explain.workloads.workload import causes
+from wherry.explain.workloads.workload import explain_unhealthy_pods
 
 _MAX_CAUSES: Final = 3
 _KEPT_BY: Final = (("do-not-disrupt", "true"), ("do-not-evict", "true"), ("safe-to-evict", "false"))
@@ -27,20 +27,20 @@ _KEPT_BY: Final = (("do-not-disrupt", "true"), ("do-not-evict", "true"), ("safe-
 def explain_node_and_drain(node: Node, reader: CachedReader) -> Answer:
     """Explain a node; of one that is being drained, also what keeps its pods."""
     answer = explain_node(node, reader)
-    if answer.reason not in ("Cordoned", "Ready") or not _is_drained(node, reader):
+    if answer.reason not in ("Cordoned", "Ready") or not _is_being_drained(node, reader):
         return answer
-    return with_drain(answer, reader)
+    return with_drain_blockers(answer, reader)
 
 
-def with_drain(answer: Answer, reader: CachedReader) -> Answer:
+def with_drain_blockers(answer: Answer, reader: CachedReader) -> Answer:
     """Add the budgets and pods that hold up a drain to a node's answer, in place of its remedy."""
     with suppress(ForbiddenError):
         pods = [
             pod
-            for pod in reader.by(POD, Pod, "", _node_name).get(answer.about.name, ())
-            if not pod.finished and not _stays(pod)
+            for pod in reader.index_by(POD, Pod, "", _node_name_index).get(answer.about.name, ())
+            if not pod.finished and not _is_ignored_by_drain(pod)
         ]
-        found = {(each.about, each.reason): each for each in _obstacles(pods, reader)}
+        found = {(each.about, each.reason): each for each in _drain_blockers(pods, reader)}
         if because := sorted(found.values(), key=lambda each: -SEVERITY.index(each.state)):
             cause = f"{answer.cause}; a drain cannot evict all of its pods"
             if answer.reason == "Ready":
@@ -54,28 +54,28 @@ def with_drain(answer: Answer, reader: CachedReader) -> Answer:
     return answer
 
 
-def _is_drained(node: Node, reader: CachedReader) -> bool:
-    return node.spec.unschedulable or bool(actors.node_remover(node, reader))
+def _is_being_drained(node: Node, reader: CachedReader) -> bool:
+    return node.spec.unschedulable or bool(actors.find_node_drainer(node, reader))
 
 
-def _node_name(pod: Pod) -> tuple[str]:
+def _node_name_index(pod: Pod) -> tuple[str]:
     return (pod.spec.node_name,)
 
 
-def _stays(pod: Pod) -> bool:
+def _is_ignored_by_drain(pod: Pod) -> bool:
     """Tell whether a drain leaves a pod alone: that of a DaemonSet, or a static one."""
     owner = pod.metadata.controller
     return owner is not None and owner.kind in (DAEMON_SET.kind, NODE.kind)
 
 
-def _obstacles(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
+def _drain_blockers(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
     for pod in pods:
         meta, ref = pod.metadata, Ref.of(POD, pod.metadata)
         if meta.deleting:
             yield explain_pod(pod, reader)
             continue
-        every = reader.all(POD_DISRUPTION_BUDGET, DisruptionBudget, meta.namespace)
-        budgets = [each for each in every if each.covers(meta.labels)]
+        every = reader.list_objects(POD_DISRUPTION_BUDGET, DisruptionBudget, meta.namespace)
+        budgets = [each for each in every if each.selects_labels(meta.labels)]
         if len(budgets) > 1:
             names = " and ".join(each.metadata.name for each in budgets)
             cause = f"cannot be evicted, because several PodDisruptionBudgets select it: {names}"
@@ -99,27 +99,29 @@ def _obstacles(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
 def explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
     """Say whether a PodDisruptionBudget lets pods be evicted, as `kubectl drain` does."""
     key = ("budget", budget.metadata.key)
-    return reader.once(key, lambda: _explain_budget(budget, reader))
+    return reader.memoize(key, lambda: _explain_budget(budget, reader))
 
 
 def _explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
     about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
-    events = reader.events(budget.metadata)
+    events = reader.events_for(budget.metadata)
     counts = f"{status.current_healthy} of {status.expected_pods} pods are ready, and it requires {status.desired_healthy}"
     if status.disruptions_allowed:
         cause = f"allows {status.disruptions_allowed} more to be evicted: {counts}"
         answer = Answer(about, FINE, "Ready", cause)
     elif status.expected_pods:
-        answer = _exhausted(budget, counts, reader)
-    elif warnings := [each for each in standing_warnings(events) if each.reason != "NoPods"]:
-        answer = _exhausted(budget, quoted(warnings), reader)
+        answer = _explain_exhausted_budget(budget, counts, reader)
+    elif warnings := [each for each in unresolved_warnings(events) if each.reason != "NoPods"]:
+        answer = _explain_exhausted_budget(budget, quote_events(warnings), reader)
     else:
         helps = "correct spec.selector"
         answer = Answer(about, HINT, "SelectorMatchesNoPod", "selects no pods", helps)
     return replace(answer, details=event_table(events))
 
 
-def _exhausted(budget: DisruptionBudget, counts: str, reader: CachedReader) -> Answer:
+def _explain_exhausted_budget(
+    budget: DisruptionBudget, counts: str, reader: CachedReader
+) -> Answer:
     """Explain a budget that allows no eviction: that matters once a node of its pods is drained."""
     about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
     looser = "lower minAvailable or raise maxUnavailable in the budget"
@@ -134,13 +136,17 @@ def _exhausted(budget: DisruptionBudget, counts: str, reader: CachedReader) -> A
         "the disruption controller counts again when a pod changes",
     )
     with suppress(ForbiddenError):
-        every = reader.all(POD, Pod, about.namespace)
-        pods = [pod for pod in every if budget.covers(pod.metadata.labels) and not pod.finished]
-        drained = {n.metadata.name for n in reader.all(NODE, Node) if _is_drained(n, reader)}
+        every = reader.list_objects(POD, Pod, about.namespace)
+        pods = [
+            pod for pod in every if budget.selects_labels(pod.metadata.labels) and not pod.finished
+        ]
+        drained = {
+            n.metadata.name for n in reader.list_objects(NODE, Node) if _is_being_drained(n, reader)
+        }
         if not any(pod.spec.node_name in drained for pod in pods):
             return replace(answer, state=HINT)
         if status.current_healthy < status.expected_pods:
-            return replace(answer, because=causes(pods, reader))
+            return replace(answer, because=explain_unhealthy_pods(pods, reader))
         # All its pods are ready, so nothing that could happen by itself makes it give way.
         helps = looser if owner else f"run more replicas, or {looser}"
         return replace(answer, state=WAITING if owner else BROKEN, helps=helps)

@@ -11,8 +11,8 @@ from wherry.api.objects import Condition, Node
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
-from wherry.explain.foreign.events import RECENT_S, most_telling, quoted, seen_at
-from wherry.explain.foreign.rules import weigh
+from wherry.explain.foreign.events import RECENT_S, last_seen_time, quote_events, sort_by_relevance
+from wherry.explain.foreign.rules import apply_evidence_rules
 from wherry.explain.other import condition_table
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
@@ -28,15 +28,19 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     about, conditions = Ref.of(NODE, node.metadata), node.status.conditions
     ready = next((c for c in conditions if c.type == "Ready"), None)
     if ready is None or ready.status != "True":
-        answer = _not_ready(about, ready, reader)
+        answer = _explain_not_ready(about, ready, reader)
     else:
-        answer = _under_pressure(node, reader) or _cordoned(node, reader) or _ready(node, reader)
-    details = (*condition_table(conditions), *event_table(reader.events(node.metadata)))
-    return weigh(replace(answer, details=details), reader)
+        answer = (
+            _explain_pressure(node, reader)
+            or _explain_cordon(node, reader)
+            or _explain_ready_node(node, reader)
+        )
+    details = (*condition_table(conditions), *event_table(reader.events_for(node.metadata)))
+    return apply_evidence_rules(replace(answer, details=details), reader)
 
 
-def _not_ready(about: Ref, ready: Condition | None, reader: CachedReader) -> Answer:
-    logs = reader.advice("'wherry status' and logs/agent.log", "the kubelet's log")
+def _explain_not_ready(about: Ref, ready: Condition | None, reader: CachedReader) -> Answer:
+    logs = reader.choose_advice("'wherry status' and logs/agent.log", "the kubelet's log")
     if ready is None:
         helps = f"check {logs} on {about.name}"
         return Answer(about, BROKEN, "NodeNotReady", "has never reported", helps)
@@ -57,56 +61,58 @@ def _not_ready(about: Ref, ready: Condition | None, reader: CachedReader) -> Ans
     return Answer(about, BROKEN, "NodeNotReady", cause, f"check {part}, {logs} on {about.name}")
 
 
-def _under_pressure(node: Node, reader: CachedReader) -> Answer | None:
+def _explain_pressure(node: Node, reader: CachedReader) -> Answer | None:
     true = (c for c in node.status.conditions if c.status == "True")
     if not (found := [c for c in true if c.type.endswith(("Pressure", "Unavailable"))]):
         return None
     told, name = "; ".join(f"{c.type}: {c.message or c.reason}" for c in found), node.metadata.name
     helps = f"free disk space or memory on {name}"
-    helps += reader.advice("; wherry status there shows its disks", "")
+    helps += reader.choose_advice("; wherry status there shows its disks", "")
     if all(each.type == "NetworkUnavailable" for each in found):
         helps = f"check the CNI plugin's pod on {name}, and the cloud's routes"
     cause = f"is ready, but gets no new pods: {told}"
     return Answer(Ref.of(NODE, node.metadata), BROKEN, "NodePressure", cause, helps)
 
 
-def _cordoned(node: Node, reader: CachedReader) -> Answer | None:
+def _explain_cordon(node: Node, reader: CachedReader) -> Answer | None:
     if not node.spec.unschedulable:
         return None
     about, caution = Ref.of(NODE, node.metadata), "the node may be cordoned for maintenance"
     body = {"spec": {"unschedulable": None}}
-    uncordon = fix.patch(about, body, reader, "uncordon", str(about), caution=caution)
+    uncordon = fix.patch_fix(about, body, reader, "uncordon", str(about), caution=caution)
     cause = "is cordoned, so it gets no new pods"
     return Answer(about, WAITING, "Cordoned", cause, "uncordon it", fix=uncordon)
 
 
-def _pending_requests(name: str, reader: CachedReader) -> list[str]:
+def _pending_serving_csrs(name: str, reader: CachedReader) -> list[str]:
     """Return the names of a kubelet's requests for a serving certificate, if none is decided."""
     with suppress(ForbiddenError, NotFoundError):
         if not reader.is_wherry:
-            own = reader.by(CERTIFICATE_SIGNING_REQUEST, AnyObject, "", _serving).get(name, ())
+            own = reader.index_by(
+                CERTIFICATE_SIGNING_REQUEST, AnyObject, "", _serving_csr_user_index
+            ).get(name, ())
             return [] if any(e.conditions for e in own) else [e.metadata.name for e in own]
     return []
 
 
-def _serving(request: AnyObject) -> list[str]:
+def _serving_csr_user_index(request: AnyObject) -> list[str]:
     is_serving = request.spec.get("signerName") == "kubernetes.io/kubelet-serving"
     return [request.spec.get("username", "").removeprefix("system:node:")] if is_serving else []
 
 
-def _ready(node: Node, reader: CachedReader) -> Answer:
+def _explain_ready_node(node: Node, reader: CachedReader) -> Answer:
     about = Ref.of(NODE, node.metadata)
     problems = [c for c in node.status.conditions if c.status == "True" and _PROBLEM.search(c.type)]
     if told := "; ".join(f"{c.type}: {c.message or c.reason}" for c in problems):
         return Answer(about, HINT, "ConditionFailed", f"is ready, but reports {told}")
-    if pending := _pending_requests(about.name, reader):
+    if pending := _pending_serving_csrs(about.name, reader):
         cause = f"is ready, but its request for a serving certificate, {pending[-1]}, is not approved: kubectl logs and exec fail without one"
         helps = "check the names in that CertificateSigningRequest, and approve it"
         return Answer(about, HINT, "NotObserved", cause, helps)
     kept = [
         each
-        for each in reader.events(node.metadata)
-        if _KEPT.search(each.reason) and seen_at(each) > reader.now - RECENT_S
+        for each in reader.events_for(node.metadata)
+        if _KEPT.search(each.reason) and last_seen_time(each) > reader.now - RECENT_S
     ]
-    said = f"; {quoted(most_telling(kept))}" if kept else ""
+    said = f"; {quote_events(sort_by_relevance(kept))}" if kept else ""
     return Answer(about, FINE, "Ready", f"is ready and schedulable{said}")

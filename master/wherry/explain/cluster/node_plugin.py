@@ -24,17 +24,20 @@ def with_node_plugin(answer: Answer, reader: CachedReader) -> Answer:
     """Add the plugin's failing pod on the same node to a pod's answer, or that it has none there."""
     about, named = answer.about, _PLUGIN.search(answer.cause)
     with suppress(ForbiddenError):
-        if named is None or (pod := reader.one(POD, Pod, about.name, about.namespace)) is None:
+        if (
+            named is None
+            or (pod := reader.get_object(POD, Pod, about.name, about.namespace)) is None
+        ):
             return answer
         word, node = named[1] or named[2], pod.spec.node_name
-        every = (each.metadata for each in reader.all(DAEMON_SET, Meta))
+        every = (each.metadata for each in reader.list_objects(DAEMON_SET, Meta))
         sets = {m.key: m for m in every if word in m.name.split("-") and pods_of(m, reader)}
         here = [p for m in sets.values() for p in pods_of(m, reader) if p.spec.node_name == node]
         for own in (explain_pod(each, reader) for each in here):
             if own.state == BROKEN and own.reason not in REASONS:
                 return replace(answer, helps="", fix=None, because=(own,))
         for meta in () if here else sets.values():
-            found = reader.one(NODE, Node, node)
+            found = reader.get_object(NODE, Node, node)
             taints = ", ".join(each.key for each in found.spec.taints) if found else ""
             helps = (
                 f"make {Ref.of(DAEMON_SET, meta)} of namespace {meta.namespace} run on node "

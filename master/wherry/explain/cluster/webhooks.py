@@ -15,10 +15,10 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.control.explanation import BROKEN, Ref
 from wherry.explain.answer import Answer
-from wherry.explain.foreign.events import most_telling, seen_at, standing_warnings
+from wherry.explain.foreign.events import last_seen_time, sort_by_relevance, unresolved_warnings
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import Event, Webhook, Webhooks
+from wherry.explain.views import Event, Webhook, WebhookConfiguration
 
 KINDS: Final = (k.MUTATING_WEBHOOK_CONFIGURATION, k.VALIDATING_WEBHOOK_CONFIGURATION)
 _FAILED_CALL: Final = re.compile(
@@ -62,27 +62,27 @@ _FAILURES: Final = (
 """For words in the API server's error: how the call fails, and the remedy."""
 
 
-def failed_call(message: str, reader: CachedReader) -> tuple[str, Ref | None] | None:
+def explain_failed_call(message: str, reader: CachedReader) -> tuple[str, Ref | None] | None:
     """Return (remedy, configuration) if `message` says that the call of a webhook has failed."""
     if (call := _FAILED_CALL.search(message)) is None:
         return None
-    found = next((ref for ref, hook in _webhooks(reader) if hook.name == call[1]), None)
-    return _failure(call[2], found)[1], found
+    found = next((ref for ref, hook in _list_webhooks(reader) if hook.name == call[1]), None)
+    return _classify_call_error(call[2], found)[1], found
 
 
-def _failure(error: str, configuration: Ref | None) -> tuple[str, str]:
+def _classify_call_error(error: str, configuration: Ref | None) -> tuple[str, str]:
     how, helps = next(row[1:] for row in _FAILURES if re.search(row[0], error))
     return how, helps.format(configuration=configuration or "its configuration")
 
 
-def _webhooks(reader: CachedReader) -> Iterator[tuple[Ref, Webhook]]:
+def _list_webhooks(reader: CachedReader) -> Iterator[tuple[Ref, Webhook]]:
     for kind in KINDS:
         with suppress(ForbiddenError):
-            for each in reader.all(kind, Webhooks):
+            for each in reader.list_objects(kind, WebhookConfiguration):
                 yield from ((Ref.of(kind, each.metadata), hook) for hook in each.webhooks)
 
 
-def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_webhook_failures(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield a finding for each webhook of a configuration whose calls have lately failed.
 
     That its server was not running is left out: the answer for its Service says if that lasts.
@@ -90,24 +90,26 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     meta = obj["metadata"]
     about = Ref(kind, meta["name"], "", meta.get("uid", ""))
     for hook in obj.get("webhooks", ()):
-        events = reader.by(k.EVENT, Event, "", _called_webhook).get(hook["name"], ())
-        for event in most_telling([e for e in events if _is_current(e, obj, reader)])[:1]:
+        events = reader.index_by(k.EVENT, Event, "", _called_webhook).get(hook["name"], ())
+        for event in sort_by_relevance([e for e in events if _is_failure_current(e, obj, reader)])[
+            :1
+        ]:
             error = event.message.partition(f'"{hook["name"]}": ')[2]
-            how, helps = _failure(error, about)
+            how, helps = _classify_call_error(error, about)
             cause = f"has a webhook that fails, {hook['name']}: {how}: {error}"
             yield Answer(about, BROKEN, "WebhookFails", cause, helps)
 
 
-def _is_current(event: Event, configuration: Json, reader: CachedReader) -> bool:
+def _is_failure_current(event: Event, configuration: Json, reader: CachedReader) -> bool:
     """Tell whether a failed call is recent, and its sender has had no success since."""
-    if seen_at(event) < reader.now - _LATELY_S or re.search(_NOT_UP, event.message):
+    if last_seen_time(event) < reader.now - _LATELY_S or re.search(_NOT_UP, event.message):
         return False
     sender = event.involved_object
     meta = ObjectMeta(name=sender.name, namespace=sender.namespace, uid=sender.uid)
     written = (
         entry.get("time") or "" for entry in configuration["metadata"].get("managedFields", ())
     )
-    return event in standing_warnings(reader.events(meta)) and event.date >= max(
+    return event in unresolved_warnings(reader.events_for(meta)) and event.last_seen >= max(
         written, default=""
     )
 
@@ -117,12 +119,12 @@ def _called_webhook(event: Event) -> list[str]:
     return [call[1]] if call else []
 
 
-def are_optional(configuration: Json) -> bool:
+def are_webhooks_optional(configuration: Json) -> bool:
     """Tell whether the API server goes on without each webhook of a configuration that fails."""
     return all(each.get("failurePolicy") == "Ignore" for each in configuration.get("webhooks", ()))
 
 
-def of_stalled(answer: Answer, reader: CachedReader) -> list[Ref]:
+def webhooks_blocking_workload(answer: Answer, reader: CachedReader) -> list[Ref]:
     """Return the configurations whose failure would keep a workload from making progress.
 
     A controller has an Event for a pod that it may not create, but none for its other writes.
@@ -130,7 +132,7 @@ def of_stalled(answer: Answer, reader: CachedReader) -> list[Ref]:
     about = answer.about
     if answer.reason not in ("Progressing", "Running") or about.kind not in WORKLOADS:
         return []
-    whole = reader.json(about.kind, about.name, about.namespace) or {}
+    whole = reader.get_json(about.kind, about.name, about.namespace) or {}
     if answer.reason == "Running" and whole.get("status", {}).get("ready"):
         return []
     template = whole.get("spec", {}).get("template", {})
@@ -140,10 +142,10 @@ def of_stalled(answer: Answer, reader: CachedReader) -> list[Ref]:
     ]
     found = [
         (ref, hook)
-        for ref, hook in _webhooks(reader)
-        if hook.failure_policy == "Fail" and any(_gets(hook, *each) for each in writes)
+        for ref, hook in _list_webhooks(reader)
+        if hook.failure_policy == "Fail" and any(_webhook_matches(hook, *each) for each in writes)
     ]
-    space = reader.permitted(k.NAMESPACE, Meta, about.namespace) if found else None
+    space = reader.get_if_permitted(k.NAMESPACE, Meta, about.namespace) if found else None
     return [
         ref
         for ref, hook in found
@@ -151,7 +153,7 @@ def of_stalled(answer: Answer, reader: CachedReader) -> list[Ref]:
     ]
 
 
-def _gets(hook: Webhook, kind: k.Kind, labels: Mapping[str, str]) -> bool:
+def _webhook_matches(hook: Webhook, kind: k.Kind, labels: Mapping[str, str]) -> bool:
     return hook.object_selector.compiled().matches(labels) and any(
         {"*", kind.group}.intersection(rule.api_groups)
         and {"*", "CREATE", "UPDATE"}.intersection(rule.operations)

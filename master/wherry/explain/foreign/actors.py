@@ -15,9 +15,9 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Node, ObjectMeta
 from wherry.control.explanation import Ref
 from wherry.explain.custom import custom_objects, find_kind
-from wherry.explain.owners import meta_of, owners
+from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import AnyObject, Managed
+from wherry.explain.views import AnyObject, ManagedFieldsObject
 
 _BUILT_IN_VERSIONS: Final = {"", *(kind.api_version for kind in k.KINDS)}
 _CONTROLLER: Final = re.compile(
@@ -40,7 +40,7 @@ _SUSPENDED_BY: Final = "kueue.x-k8s.io/queue-name"
 
 def foreign_owner(ref: Ref, reader: CachedReader) -> str:
     """Return the custom object that controls `ref`, or its workload, such as `prometheus/main`."""
-    meta = meta_of([ref, *owners(ref, reader)][-1], reader)
+    meta = meta_of([ref, *owner_chain(ref, reader)][-1], reader)
     above = meta.owner_references if meta else []
     for each in sorted(above, key=lambda owner: not owner.controller):
         if each.api_version not in _BUILT_IN_VERSIONS:
@@ -56,7 +56,9 @@ def custom_owners(
         if (owner := meta.controller) is None or owner.api_version in _BUILT_IN_VERSIONS:
             return
         above = find_kind(owner.kind, owner.api_version.rpartition("/")[0], kind, reader)
-        found = reader.permitted(above, AnyObject, owner.name, meta.namespace) if above else None
+        found = (
+            reader.get_if_permitted(above, AnyObject, owner.name, meta.namespace) if above else None
+        )
         if above is None or found is None:
             return
         kind, meta = above, found.metadata
@@ -70,7 +72,7 @@ def field_manager(ref: Ref, path: Sequence[str], reader: CachedReader) -> str:
     """
     found = None
     with suppress(ForbiddenError, BadRequestError):
-        found = reader.one(ref.kind, Managed, ref.name, ref.namespace)
+        found = reader.get_object(ref.kind, ManagedFieldsObject, ref.name, ref.namespace)
     for entry in found.metadata.managed_fields if found else ():
         is_controller = _CONTROLLER.search(entry.manager) and entry.subresource != "status"
         is_foreign = is_controller and not entry.manager.startswith(_OWN_MANAGERS)
@@ -105,19 +107,19 @@ def autoscaler_of(workload: Ref, reader: CachedReader) -> str:
 def custom_autoscalers(workload: Ref, reader: CachedReader) -> Iterator[Ref]:
     """Yield the custom objects that set a workload's replicas: autoscalers and canary tools."""
     for kind, each in custom_objects(_SCALERS, workload.namespace, reader):
-        if _targets(each, workload):
+        if _targets_workload(each, workload):
             yield Ref.of(kind, each.metadata)
 
 
 def horizontal_autoscalers(workload: Ref, reader: CachedReader) -> Iterator[Ref]:
     """Yield the HorizontalPodAutoscalers of a workload."""
     with suppress(ForbiddenError, NotFoundError):
-        for each in reader.all(k.HORIZONTAL_POD_AUTOSCALER, AnyObject, workload.namespace):
-            if _targets(each, workload):
+        for each in reader.list_objects(k.HORIZONTAL_POD_AUTOSCALER, AnyObject, workload.namespace):
+            if _targets_workload(each, workload):
                 yield Ref.of(k.HORIZONTAL_POD_AUTOSCALER, each.metadata)
 
 
-def _targets(scaler: AnyObject, workload: Ref) -> bool:
+def _targets_workload(scaler: AnyObject, workload: Ref) -> bool:
     spec = scaler.spec if isinstance(scaler.spec, dict) else {}
     target = next(filter(None, map(spec.get, _TARGET_FIELDS)), None)
     return (
@@ -144,7 +146,7 @@ def foreign_policy(namespace: str, reader: CachedReader) -> str:
     return next((f"a {each.kind}" for each in unread if _POLICIES.search(each.kind)), "")
 
 
-def node_remover(node: Node, reader: CachedReader) -> str:
+def find_node_drainer(node: Node, reader: CachedReader) -> str:
     """Return the controller that drains or removes a node, such as an autoscaler."""
     for taint in node.spec.taints:
         if _NODE_REMOVAL.search(taint.key):

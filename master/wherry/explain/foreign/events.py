@@ -35,24 +35,26 @@ _VAGUE: Final = re.compile(
 """Messages that only follow from another failure."""
 
 
-def seen_at(event: Event) -> float:
+def last_seen_time(event: Event) -> float:
     """Return when an Event was last seen, in epoch seconds."""
-    return parse_time(event.date) if event.date else 0.0
+    return parse_time(event.last_seen) if event.last_seen else 0.0
 
 
-def standing_warnings(events: Sequence[Event]) -> list[Event]:
+def unresolved_warnings(events: Sequence[Event]) -> list[Event]:
     """Return the Warnings that no success has followed, the most telling first."""
     successes = (e for e in events if e.type != "Warning" and _SUCCESS.search(e.reason))
-    mended = max(map(seen_at, successes), default=0.0)
-    warnings = [e for e in events if e.type == "Warning" and seen_at(e) >= mended]
+    mended = max(map(last_seen_time, successes), default=0.0)
+    warnings = [e for e in events if e.type == "Warning" and last_seen_time(e) >= mended]
     warnings = [each for each in warnings if not _ASIDE.search(each.reason)]
-    newest = max(map(seen_at, warnings), default=0.0)
-    return most_telling([each for each in warnings if seen_at(each) > newest - RECENT_S])
+    newest = max(map(last_seen_time, warnings), default=0.0)
+    return sort_by_relevance(
+        [each for each in warnings if last_seen_time(each) > newest - RECENT_S]
+    )
 
 
-def most_telling(events: Sequence[Event]) -> list[Event]:
+def sort_by_relevance(events: Sequence[Event]) -> list[Event]:
     """Sort Events so that specific messages come before vague ones, and then the newest first."""
-    return sorted(events, key=lambda e: (is_vague(e), -seen_at(e), e.reason, e.message))
+    return sorted(events, key=lambda e: (is_vague(e), -last_seen_time(e), e.reason, e.message))
 
 
 def is_vague(event: Event) -> bool:
@@ -60,7 +62,7 @@ def is_vague(event: Event) -> bool:
     return _VAGUE.search(event.message) is not None
 
 
-def quoted(events: Sequence[Event]) -> str:
+def quote_events(events: Sequence[Event]) -> str:
     """Return `REPORTER reports REASON: MESSAGE` for the first few of `events` that differ."""
     telling = [each for each in events if not is_vague(each)] or events
     distinct = {re.sub(r"[\da-f-]{6,}|\d+", "", each.message): each for each in reversed(telling)}
@@ -70,6 +72,6 @@ def quoted(events: Sequence[Event]) -> str:
     )
 
 
-def refusal_in(events: Sequence[Event]) -> str:
+def failed_create_message(events: Sequence[Event]) -> str:
     """Return the message of a FailedCreate that no success has followed, or ""."""
-    return next((e.message for e in standing_warnings(events) if e.reason == "FailedCreate"), "")
+    return next((e.message for e in unresolved_warnings(events) if e.reason == "FailedCreate"), "")

@@ -17,10 +17,10 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer
-from wherry.explain.custom import custom_objects, find_kind, is_related
+from wherry.explain.custom import custom_objects, find_kind, share_group_domain
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import references
+from wherry.explain.references import find_references
 
 _MAX_LINKS: Final = 12
 _MAX_DEPTH: Final = 6
@@ -46,10 +46,10 @@ _METRICS_APIS: Final = {
 }
 
 
-def linked(kind: Kind, obj: Json, reader: CachedReader) -> list[Ref]:
+def referenced_objects(kind: Kind, obj: Json, reader: CachedReader) -> list[Ref]:
     """Return the objects that a custom object names in its spec, or lists as unhealthy."""
     namespace, status = obj["metadata"].get("namespace", ""), obj.get("status")
-    named = [*_named(kind, obj.get("spec"), _MAX_DEPTH), *_unhealthy(status)]
+    named = [*_spec_references(kind, obj.get("spec"), _MAX_DEPTH), *_unhealthy_workloads(status)]
     found: dict[Ref, None] = {}
     for kind_name, is_guess, entry in islice(named, 4 * _MAX_LINKS):
         group = (
@@ -58,7 +58,9 @@ def linked(kind: Kind, obj: Json, reader: CachedReader) -> list[Ref]:
             or str(entry.get("apiVersion") or "").rpartition("/")[0]
         )
         other = find_kind(kind_name, str(group), kind, reader)
-        if other is None or (is_guess and other not in k.KINDS and not is_related(other, kind)):
+        if other is None or (
+            is_guess and other not in k.KINDS and not share_group_domain(other, kind)
+        ):
             continue
         space = str(entry.get("namespace") or namespace) if other.namespaced else ""
         if space or not other.namespaced:
@@ -66,7 +68,9 @@ def linked(kind: Kind, obj: Json, reader: CachedReader) -> list[Ref]:
     return list(found)[:_MAX_LINKS]
 
 
-def absent(refs: Sequence[Ref], holder: Answer, reader: CachedReader) -> Iterator[Answer]:
+def explain_missing_refs(
+    refs: Sequence[Ref], holder: Answer, reader: CachedReader
+) -> Iterator[Answer]:
     """Yield an answer for each of `refs` that does not exist, if the holder's status names it.
 
     Without that it may be an output, as a Secret that the operator is yet to write.
@@ -74,7 +78,7 @@ def absent(refs: Sequence[Ref], holder: Answer, reader: CachedReader) -> Iterato
     for ref in refs:
         if re.search(rf"(?<![\w-]){re.escape(ref.name)}(?![\w-])", holder.cause):
             with suppress(StatusError):
-                if reader.json(ref.kind, ref.name, ref.namespace) is None and _LACK.search(
+                if reader.get_json(ref.kind, ref.name, ref.namespace) is None and _LACK.search(
                     holder.cause
                 ):
                     cause = f"does not exist, but {holder.about} refers to it"
@@ -83,13 +87,13 @@ def absent(refs: Sequence[Ref], holder: Answer, reader: CachedReader) -> Iterato
                     )
 
 
-def _named(kind: Kind, value: Any, depth: int) -> Iterator[tuple[str, bool, Json]]:
+def _spec_references(kind: Kind, value: Any, depth: int) -> Iterator[tuple[str, bool, Json]]:
     """Yield (kind's name, whether that is a guess, entry with `name`) for the references in a spec."""
     for field, inner in value.items() if depth and isinstance(value, dict) else ():
         if field in _OTHER_FIELDS and isinstance(inner, str) and inner:
             yield _OTHER_FIELDS[field], True, {"name": inner}
         for entry in inner if isinstance(inner, list) else [inner]:
-            usual = kind.kind if field == "dependsOn" else _kind_in(field)
+            usual = kind.kind if field == "dependsOn" else _guess_kind_from_field(field)
             if (
                 usual
                 and isinstance(entry, dict)
@@ -98,10 +102,10 @@ def _named(kind: Kind, value: Any, depth: int) -> Iterator[tuple[str, bool, Json
             ):
                 yield str(entry.get("kind") or usual), "kind" not in entry, entry
             elif field != "template":
-                yield from _named(kind, entry, depth - 1)
+                yield from _spec_references(kind, entry, depth - 1)
 
 
-def _kind_in(field: str) -> str:
+def _guess_kind_from_field(field: str) -> str:
     """Return the kind that a field such as `secretStoreRef` or `tokenSecretRef` suggests, or ""."""
     if (found := _REF_FIELD.fullmatch(field)) is None:
         return ""
@@ -109,7 +113,7 @@ def _kind_in(field: str) -> str:
     return next((each for each in ("Secret", "ConfigMap") if name.endswith(each)), name)
 
 
-def _unhealthy(status: Any) -> Iterator[tuple[str, bool, Json]]:
+def _unhealthy_workloads(status: Any) -> Iterator[tuple[str, bool, Json]]:
     """Yield the workloads that a deployer lists in `status.resources`, or names in a condition."""
     if not isinstance(status, dict):
         return
@@ -123,11 +127,11 @@ def _unhealthy(status: Any) -> Iterator[tuple[str, bool, Json]]:
             yield kind, False, {"name": name, "namespace": namespace}
 
 
-def custom_targets(kind: Kind, obj: Json) -> list[Ref]:
+def well_known_references(kind: Kind, obj: Json) -> list[Ref]:
     """Return the issuers, Gateways, snapshots and the like that a well-known kind refers to."""
     found = (
         Ref(each.kind, each.name, each.namespace if each.kind.namespaced else "")
-        for each in references(kind, obj)
+        for each in find_references(kind, obj)
         if each.kind not in k.KINDS
     )
     return list(dict.fromkeys(found))
@@ -142,15 +146,17 @@ def queue_entries(job: Ref, reader: CachedReader) -> list[Ref]:
     ]
 
 
-def maker_of(secret: Ref, reader: CachedReader) -> Ref | None:
+def find_secret_writer(secret: Ref, reader: CachedReader) -> Ref | None:
     """Return the custom object that writes a Secret, such as an ExternalSecret or a Certificate."""
     for kind, each in custom_objects(_MAKERS, secret.namespace, reader):
-        if kind.namespaced and secret.name in (list(_outputs(each.spec)) or [each.metadata.name]):
+        if kind.namespaced and secret.name in (
+            list(_output_secret_names(each.spec)) or [each.metadata.name]
+        ):
             return Ref.of(kind, each.metadata)
     return None
 
 
-def _outputs(spec: Any) -> Iterator[str]:
+def _output_secret_names(spec: Any) -> Iterator[str]:
     copies = spec.get("secretObjects") if isinstance(spec, dict) else None
     for holder in (spec, *(copies if isinstance(copies, list) else ())):
         for path in _OUTPUT_FIELDS:
@@ -168,6 +174,6 @@ def metrics_apis(autoscaler: Json, reader: CachedReader) -> list[Ref]:
         _METRICS_APIS[name] for each in types for name in _METRICS_APIS if each.endswith(name)
     }
     with suppress(ForbiddenError, NotFoundError):
-        names = (each.metadata.name for each in reader.all(k.API_SERVICE, Meta))
+        names = (each.metadata.name for each in reader.list_objects(k.API_SERVICE, Meta))
         return [Ref(k.API_SERVICE, name) for name in names if name.partition(".")[2] in groups]
     return []

@@ -7,8 +7,8 @@ what they have found against what others say and do:
 2. `broken` needs evidence that nobody else is at work. What is idle on purpose is `fine`.
 3. A command never changes a field that another controller manages.
 
-An answer is never better than its causes, so `weigh` is called for each object before another answer
-takes it as a cause. `guard_commands` changes no state, and is called for the whole tree at the end.
+An answer is never better than its causes, so `apply_evidence_rules` is called for each object before another answer
+takes it as a cause. `drop_conflicting_fixes` changes no state, and is called for the whole tree at the end.
 """
 
 import re
@@ -23,12 +23,23 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.objects import Condition, Node, ObjectMeta
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write, worst
-from wherry.explain.answer import Answer, event_table, walk
+from wherry.explain.answer import Answer, event_table, walk_answers
 from wherry.explain.foreign import actors
-from wherry.explain.foreign.events import RECENT_S, most_telling, quoted, seen_at, standing_warnings
+from wherry.explain.foreign.events import (
+    RECENT_S,
+    last_seen_time,
+    quote_events,
+    sort_by_relevance,
+    unresolved_warnings,
+)
 from wherry.explain.foreign.links import queue_entries
-from wherry.explain.foreign.status import complaints, has_succeeded, is_queued, is_settled
-from wherry.explain.other import explain_any
+from wherry.explain.foreign.status import (
+    describe_bad_conditions,
+    has_succeeded,
+    is_queued,
+    is_settled,
+)
+from wherry.explain.other import explain_any_kind
 from wherry.explain.owners import meta_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject, Event
@@ -82,7 +93,7 @@ _FROM_SPEC_ALONE: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class _Case:
+class _AnswerContext:
     """An answer, with what the rules need to know of its object."""
 
     answer: Answer
@@ -90,63 +101,65 @@ class _Case:
     events: Sequence[Event]
     reader: CachedReader
 
-    def recent(self, events: Sequence[Event]) -> list[Event]:
-        return [each for each in events if seen_at(each) > self.reader.now - RECENT_S]
+    def recent_events(self, events: Sequence[Event]) -> list[Event]:
+        return [each for each in events if last_seen_time(each) > self.reader.now - RECENT_S]
 
-    def since_deletion(self, events: Sequence[Event]) -> list[Event]:
+    def events_since_deletion(self, events: Sequence[Event]) -> list[Event]:
         """Return those of `events` that came after the object's deletion; all if there was none."""
         if (end := self.meta.deletion_timestamp) is None:
             return list(events)
         began = parse_time(end) - (self.meta.deletion_grace_period_seconds or 0)
-        return [each for each in events if seen_at(each) >= began]
+        return [each for each in events if last_seen_time(each) >= began]
 
-    def node(self) -> Node | None:
+    def blamed_node(self) -> Node | None:
         """Return the node whose state the answer blames, unless that state has lasted long."""
         ref = self.answer.culprit or self.answer.about
         if ref.kind != k.NODE or self.answer.reason not in _OF_NODE:
             return None
-        node = self.reader.permitted(k.NODE, Node, ref.name)
-        changed = _ready(node).last_transition_time if node else None
+        node = self.reader.get_if_permitted(k.NODE, Node, ref.name)
+        changed = _ready_condition(node).last_transition_time if node else None
         is_old = changed is not None and self.reader.now - parse_time(changed) > RECENT_S
         return None if is_old and self.answer.reason != "Cordoned" else node
 
 
-def _ready(node: Node) -> Condition:
+def _ready_condition(node: Node) -> Condition:
     return find(node.status.conditions, "Ready") or Condition(status="False")
 
 
-def weigh(answer: Answer, reader: CachedReader) -> Answer:
+def apply_evidence_rules(answer: Answer, reader: CachedReader) -> Answer:
     """Apply the first rule that has something to say on an answer's own object."""
     is_quiet = answer.state == FINE and answer.reason not in ("Running", "ScaledToZero")
     if is_quiet or answer.is_weighed:
         return answer
     if (meta := meta_of(answer.about, reader)) is None:
         return answer
-    case = _Case(answer, meta, reader.events(meta), reader)
+    case = _AnswerContext(answer, meta, reader.events_for(meta), reader)
     return replace(next(filter(None, (rule(case) for rule in _RULES)), answer), is_weighed=True)
 
 
 # Rule 1: the controller's own words
 
 
-def _quote_warning(case: _Case) -> Answer | None:
+def _quote_warning(case: _AnswerContext) -> Answer | None:
     """Put a standing Warning in the place of a guess."""
     answer = case.answer
     is_guess = answer.reason in _NO_ANSWER_YET
     if not is_guess and (answer.reason not in _UNDER_WAY or answer.because):
         return None
-    warnings = [each for each in standing_warnings(case.events) if each.reason not in _SAID_ALREADY]
-    warnings = case.since_deletion(warnings if is_guess else case.recent(warnings))
+    warnings = [
+        each for each in unresolved_warnings(case.events) if each.reason not in _SAID_ALREADY
+    ]
+    warnings = case.events_since_deletion(warnings if is_guess else case.recent_events(warnings))
     if not warnings:
         return None
     first = warnings[0]
-    is_quoted = any(first.message.rstrip(". ") in each.cause for each in walk(answer))
+    is_quoted = any(first.message.rstrip(". ") in each.cause for each in walk_answers(answer))
     if is_quoted and answer.reason != "ClaimPending":
         return answer
     return replace(
         answer,
-        state=BROKEN if is_guess or _has_lasted(first) else worst(answer.state, HINT),
-        cause=f"{_symptom(answer)}: {quoted(warnings)}",
+        state=BROKEN if is_guess or _is_long_lasting(first) else worst(answer.state, HINT),
+        cause=f"{_cause_without_guess(answer)}: {quote_events(warnings)}",
         helps=f"correct what {first.reporter or 'its controller'} reports; it retries by itself",
         fix=None,
         culprit=None,
@@ -154,11 +167,13 @@ def _quote_warning(case: _Case) -> Answer | None:
     )
 
 
-def _has_lasted(event: Event) -> bool:
-    return bool(event.first_date) and seen_at(event) - parse_time(event.first_date) > _LASTING_S
+def _is_long_lasting(event: Event) -> bool:
+    return (
+        bool(event.first_seen) and last_seen_time(event) - parse_time(event.first_seen) > _LASTING_S
+    )
 
 
-def _symptom(answer: Answer) -> str:
+def _cause_without_guess(answer: Answer) -> str:
     """Return an answer's sentence without the guess that a controller is absent."""
     match answer.reason:
         case "NoIngressClass" | "NoAddress":
@@ -174,61 +189,61 @@ def _symptom(answer: Answer) -> str:
 # Rule 2: others at work
 
 
-def _controller_at_work(case: _Case) -> Answer | None:
+def _wait_for_active_controller(case: _AnswerContext) -> Answer | None:
     """Wait for a controller that has lately reported progress, instead of calling it absent."""
     answer = case.answer
     if answer.reason not in _NO_ANSWER_YET or answer.state != BROKEN or case.reader.is_wherry:
         return None
-    progress = [e for e in case.recent(case.events) if e.reporter not in _OWN_REPORTERS]
-    progress = case.since_deletion(progress)
-    begun = (parse_time(each.first_date) for each in progress if each.first_date)
+    progress = [e for e in case.recent_events(case.events) if e.reporter not in _OWN_REPORTERS]
+    progress = case.events_since_deletion(progress)
+    begun = (parse_time(each.first_seen) for each in progress if each.first_seen)
     if not progress or min(begun, default=case.reader.now) < case.reader.now - RECENT_S:
         return None
-    last = most_telling(progress)[0]
+    last = sort_by_relevance(progress)[0]
     return replace(
         answer,
         state=WAITING,
-        cause=f"{_symptom(answer)}: {quoted([last])}",
+        cause=f"{_cause_without_guess(answer)}: {quote_events([last])}",
         helps=f"wait; if it persists, check the log of {last.reporter}",
         fix=None,
         culprit=None,
     )
 
 
-def _node_autoscaler(case: _Case) -> Answer | None:
+def _defer_to_node_autoscaler(case: _AnswerContext) -> Answer | None:
     """Let a node autoscaler's word on a pod without a node come before our own proposals."""
     answer = case.answer
     if answer.reason not in ("Unschedulable", "NoNodes"):
         return None
-    events = case.recent(case.events)
-    adding = most_telling([each for each in events if each.reason in _ADDS_NODE])
-    refusing = most_telling([each for each in events if _refuses_node(each)])
-    if adding and not (refusing and seen_at(refusing[0]) >= seen_at(adding[0])):
-        cause = f"waits for a new node: {quoted(adding[:1])}"
+    events = case.recent_events(case.events)
+    adding = sort_by_relevance([each for each in events if each.reason in _ADDS_NODE])
+    refusing = sort_by_relevance([each for each in events if _is_scale_up_refusal(each)])
+    if adding and not (refusing and last_seen_time(refusing[0]) >= last_seen_time(adding[0])):
+        cause = f"waits for a new node: {quote_events(adding[:1])}"
         then = "the autoscaler adds a node, and the scheduler places the pod there"
         return Answer(answer.about, WAITING, answer.reason, cause, "", then, details=answer.details)
     if not refusing:
         return None
-    answer = replace(answer, cause=f"{answer.cause}; {quoted(refusing)}")
+    answer = replace(answer, cause=f"{answer.cause}; {quote_events(refusing)}")
     if not any(_AT_LIMIT.search(f"{each.reason} {each.message}") for each in refusing):
         return answer
     helps = "raise the limit that the autoscaler reports"
     return replace(answer, helps="; or ".join(filter(None, (helps, answer.helps))), fix=None)
 
 
-def _refuses_node(event: Event) -> bool:
+def _is_scale_up_refusal(event: Event) -> bool:
     is_scheduler = "scheduler" in event.reporter or not event.reporter
     return event.reason in _ADDS_NO_NODE or (
         event.reason == "FailedScheduling" and not is_scheduler
     )
 
 
-def _node_leaves(case: _Case) -> Answer | None:
+def _excuse_draining_node(case: _AnswerContext) -> Answer | None:
     """Call a node `waiting` that somebody is taking out of service."""
     answer = case.answer
-    if (node := case.node()) is None:
+    if (node := case.blamed_node()) is None:
         return None
-    remover = actors.node_remover(node, case.reader)
+    remover = actors.find_node_drainer(node, case.reader)
     if node.spec.unschedulable and answer.reason == "NodeNotReady" and not case.reader.is_wherry:
         remover = remover or "whoever has cordoned it"
     if not remover:
@@ -238,10 +253,10 @@ def _node_leaves(case: _Case) -> Answer | None:
     return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
 
 
-def _node_joins(case: _Case) -> Answer | None:
+def _excuse_joining_node(case: _AnswerContext) -> Answer | None:
     """Call a new node `waiting` that is not ready yet: its CNI plugin takes a while to start."""
-    answer, node = case.answer, case.node()
-    if node is None or case.reader.is_wherry or _ready(node).status != "False":
+    answer, node = case.answer, case.blamed_node()
+    if node is None or case.reader.is_wherry or _ready_condition(node).status != "False":
         return None
     age_s = case.reader.now - parse_time(node.metadata.creation_timestamp or "1970-01-01T00:00:00Z")
     if age_s > (_NEW_CLOUD_NODE_S if node.spec.provider_id else _NEW_NODE_S):
@@ -251,7 +266,7 @@ def _node_joins(case: _Case) -> Answer | None:
     return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
 
 
-def _idle_on_purpose(case: _Case) -> Answer | None:
+def _excuse_scaled_to_zero(case: _AnswerContext) -> Answer | None:
     """Call a workload at 0 replicas, or its autoscaler, `fine` if another autoscaler has it there."""
     answer = case.answer
     if answer.reason != "ScaledToZero":
@@ -260,14 +275,14 @@ def _idle_on_purpose(case: _Case) -> Answer | None:
     if not (actor := actors.autoscaler_of(answer.about, case.reader) or actor):
         return None
     for scaler in actors.custom_autoscalers(answer.about, case.reader):
-        found = case.reader.one(scaler.kind, AnyObject, scaler.name, scaler.namespace)
-        if found and (own := explain_any(scaler.kind, found, case.reader)).state == BROKEN:
+        found = case.reader.get_object(scaler.kind, AnyObject, scaler.name, scaler.namespace)
+        if found and (own := explain_any_kind(scaler.kind, found, case.reader)).state == BROKEN:
             return replace(answer, helps="", fix=None, because=(own,))
     cause = f"is idle: {actor} keeps the workload at 0 replicas"
     return replace(answer, state=FINE, cause=cause, helps="", fix=None)
 
 
-def _queued(case: _Case) -> Answer | None:
+def _explain_queued_job(case: _AnswerContext) -> Answer | None:
     """Name the queue that has suspended a Job or gated a pod: to resume it would jump the queue.
 
     A backlog is a queue's normal state, so it is only a hint once the queue has confirmed the wait.
@@ -279,14 +294,14 @@ def _queued(case: _Case) -> Answer | None:
         return None
     cause = f"{answer.cause}; it waits for its turn in {queue}"
     for ref in queue_entries(answer.about, case.reader):
-        entry = case.reader.one(ref.kind, AnyObject, ref.name, ref.namespace)
+        entry = case.reader.get_object(ref.kind, AnyObject, ref.name, ref.namespace)
         if entry and is_queued(entry):
-            cause = f"{cause}: {'; '.join(complaints(entry.conditions))}"
+            cause = f"{cause}: {'; '.join(describe_bad_conditions(entry.conditions))}"
             return replace(answer, state=HINT, cause=cause, helps="", fix=None)
     return replace(answer, cause=cause, helps="", fix=None)
 
 
-def _wanted_by_operator(case: _Case) -> Answer | None:
+def _downgrade_operator_spec(case: _AnswerContext) -> Answer | None:
     """Make a hint of what only the spec suggests, if an operator has written that spec."""
     answer = case.answer
     if answer.reason not in _FROM_SPEC_ALONE:
@@ -301,7 +316,7 @@ def _wanted_by_operator(case: _Case) -> Answer | None:
     return replace(answer, state=HINT, helps=helps, fix=None)
 
 
-def _owner_is_ready(case: _Case) -> Answer | None:
+def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
     """Make a hint of a failed attempt or an old revision, if its operator is content."""
     answer = case.answer
     is_attempt = answer.reason == "ConditionFailed" and answer.about.kind not in k.KINDS
@@ -314,15 +329,17 @@ def _owner_is_ready(case: _Case) -> Answer | None:
     return None
 
 
-def _superseded(case: _Case) -> Answer | None:
+def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
     """Make a hint of a failed run, such as a backup, after which one like it has succeeded."""
     answer, meta = case.answer, case.meta
     is_run = answer.reason == "ConditionFailed" and answer.about.kind not in k.KINDS
     if not (is_run or answer.reason == "JobFailed") or answer.about.kind == k.CRON_JOB:
         return None
     with suppress(ForbiddenError):
-        runs = case.reader.by(answer.about.kind, AnyObject, meta.namespace, _successful_series)
-        for each in runs.get(_series(meta), ()):
+        runs = case.reader.index_by(
+            answer.about.kind, AnyObject, meta.namespace, _successful_run_prefixes
+        )
+        for each in runs.get(_run_name_prefix(meta), ()):
             if (each.metadata.creation_timestamp or "") > (meta.creation_timestamp or ""):
                 later = Ref.of(answer.about.kind, each.metadata)
                 cause = f"{answer.cause}; but {later} has succeeded since"
@@ -330,37 +347,39 @@ def _superseded(case: _Case) -> Answer | None:
     return None
 
 
-def _series(meta: ObjectMeta) -> str:
+def _run_name_prefix(meta: ObjectMeta) -> str:
     """Return what the names of an object's other runs begin with; "" if it has no such name."""
     numbered = re.fullmatch(r"(.+-)\w*\d\w*", meta.name)
     return meta.generate_name or (numbered[1] if numbered else "")
 
 
-def _successful_series(run: AnyObject) -> list[str]:
-    return [series] if has_succeeded(run) and (series := _series(run.metadata)) else []
+def _successful_run_prefixes(run: AnyObject) -> list[str]:
+    return [series] if has_succeeded(run) and (series := _run_name_prefix(run.metadata)) else []
 
 
-_RULES: Final[Sequence[Callable[[_Case], Answer | None]]] = (
+_RULES: Final[Sequence[Callable[[_AnswerContext], Answer | None]]] = (
     _quote_warning,
-    _controller_at_work,
-    _node_autoscaler,
-    _node_leaves,
-    _node_joins,
-    _idle_on_purpose,
-    _queued,
-    _wanted_by_operator,
-    _owner_is_ready,
-    _superseded,
+    _wait_for_active_controller,
+    _defer_to_node_autoscaler,
+    _excuse_draining_node,
+    _excuse_joining_node,
+    _excuse_scaled_to_zero,
+    _explain_queued_job,
+    _downgrade_operator_spec,
+    _downgrade_if_owner_ready,
+    _downgrade_superseded_run,
 )
 
 
 # Rule 3: commands
 
 
-def guard_commands(answer: Answer, reader: CachedReader) -> Answer:
+def drop_conflicting_fixes(answer: Answer, reader: CachedReader) -> Answer:
     """Replace each command that another controller would fight by the name of that controller."""
     if answer.because:
-        answer = replace(answer, because=tuple(guard_commands(a, reader) for a in answer.because))
+        answer = replace(
+            answer, because=tuple(drop_conflicting_fixes(a, reader) for a in answer.because)
+        )
     for write in answer.fix.writes if answer.fix and answer.reason != "FinalizerPending" else ():
         if actor := _manager_of(write, reader):
             helps = (
@@ -376,25 +395,27 @@ def _manager_of(write: Write, reader: CachedReader) -> str:
         return ""
     if write.about.kind != k.NODE and (owner := actors.foreign_owner(write.about, reader)):
         return owner
-    paths = [("spec", "template")] if write.verb == "undo" else list(_paths(write.body))
-    if ("spec", "replicas") in paths and (scaler := _scaler_of(write.about, reader)):
+    paths = (
+        [("spec", "template")] if write.verb == "undo" else list(_patched_field_paths(write.body))
+    )
+    if ("spec", "replicas") in paths and (scaler := _find_autoscaler(write.about, reader)):
         return scaler
     return next(filter(None, (actors.field_manager(write.about, p, reader) for p in paths)), "")
 
 
-def _scaler_of(workload: Ref, reader: CachedReader) -> str:
+def _find_autoscaler(workload: Ref, reader: CachedReader) -> str:
     """Return any autoscaler of a workload; Kubernetes' own does not count at 0 replicas."""
-    whole = reader.json(workload.kind, workload.name, workload.namespace) or {}
+    whole = reader.get_json(workload.kind, workload.name, workload.namespace) or {}
     is_running = whole.get("spec", {}).get("replicas") != 0
     own = actors.horizontal_autoscalers(workload, reader) if is_running else iter(())
     return actors.autoscaler_of(workload, reader) or str(next(own, ""))
 
 
-def _paths(patch: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+def _patched_field_paths(patch: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
     """Yield the fields that a merge patch or JSON patch sets, each up to its first list."""
     if isinstance(patch, dict) and patch:
         for name, value in patch.items():
-            yield from _paths(value, (*above, name))
+            yield from _patched_field_paths(value, (*above, name))
     elif above:
         yield above
     else:

@@ -99,7 +99,7 @@ _RECONCILING_S: Final = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class StatusReport:
     """What an object's status says; `text` reads on after its name, and is "" if all is well."""
 
     state: State = FINE
@@ -107,15 +107,19 @@ class Report:
     is_idle: bool = False
 
 
-def read_status(obj: AnyObject, now: float) -> Report:
+def read_status(obj: AnyObject, now: float) -> StatusReport:
     """Return what the conditions, state words and error fields of `obj` report."""
-    reports = [_by_conditions(obj, now), *_by_words(obj, now), _by_error(obj)]
+    reports = [
+        _report_from_conditions(obj, now),
+        *_reports_from_state_fields(obj, now),
+        _report_from_error_fields(obj),
+    ]
     found = max(
         reports, key=lambda each: (each.state == BROKEN, each.state == WAITING, bool(each.text))
     )
-    if halt := _halt(obj):
+    if halt := _describe_pause(obj):
         last = f"; before that it {found.text}" if found.state == BROKEN else ""
-        return Report(HINT if last else FINE, f"{halt}{last}", is_idle=True)
+        return StatusReport(HINT if last else FINE, f"{halt}{last}", is_idle=True)
     return found
 
 
@@ -125,7 +129,7 @@ def has_succeeded(obj: AnyObject) -> bool:
     return (
         any(each.status == "True" for each in ended)
         or obj.phase.lower() in ("succeeded", "completed")
-        or _at(obj.status, "readyToUse") is True
+        or _get_path(obj.status, "readyToUse") is True
     )
 
 
@@ -134,7 +138,7 @@ def is_settled(obj: AnyObject) -> bool:
     conditions = obj.conditions
     is_busy = any(c.status == "True" and _UNDER_WAY.match(c.type) for c in conditions)
     is_ready = any((c.type, c.status) == ("Ready", "True") for c in conditions)
-    return is_ready and not is_busy and not _bad(conditions)
+    return is_ready and not is_busy and not _unhealthy_conditions(conditions)
 
 
 def is_queued(obj: AnyObject) -> bool:
@@ -143,7 +147,7 @@ def is_queued(obj: AnyObject) -> bool:
     One such reason is enough: `Admitted=False` may only refer to the reservation that is pending.
     Other conditions may wait with it, as `PodsReady=False` does until the pods may start.
     """
-    bad = _bad(obj.conditions)
+    bad = _unhealthy_conditions(obj.conditions)
     admission = [each for each in bad if each.type.endswith(_ADMISSION_TYPES)]
     return (
         any(_UNDER_WAY.search(each.reason) for each in admission)
@@ -155,35 +159,35 @@ def is_queued(obj: AnyObject) -> bool:
 def is_worth_listing(obj: AnyObject, now: float) -> bool:
     """Tell whether a survey explains an object. `Unknown` alone is the rest state of some kinds."""
     state = read_status(obj, now).state
-    is_denied = any(each.status == "False" for each in _bad(obj.conditions))
+    is_denied = any(each.status == "False" for each in _unhealthy_conditions(obj.conditions))
     return state == BROKEN or (state == WAITING and is_denied)
 
 
-def _halt(obj: AnyObject) -> str:
+def _describe_pause(obj: AnyObject) -> str:
     """Say how an object is halted on purpose; "" if it is not."""
     for name in _HALT_FIELDS:
-        if _at(obj.spec, name) is True:
+        if _get_path(obj.spec, name) is True:
             return f"is not reconciled, because spec.{name} is true"
     for each in obj.conditions:
         is_halt = each.type in _HALT_TYPES and each.status == "True"
         is_idle = each.type in ("Ready", "Succeeded") and each.status != "True" and _is_idle(each)
         if (is_halt or is_idle) and not _FAILURE.search(each.reason):
-            return f"is idle: {_sentence(each)}"
+            return f"is idle: {_format_condition(each)}"
     return ""
 
 
-def _by_conditions(obj: AnyObject, now: float) -> Report:
-    bad = _bad(obj.conditions)
+def _report_from_conditions(obj: AnyObject, now: float) -> StatusReport:
+    bad = _unhealthy_conditions(obj.conditions)
     if not bad:
-        return Report()
+        return StatusReport()
     state = HINT if is_queued(obj) else worst(*map(_severity, bad))
-    if state == BROKEN and _is_under_way(obj, bad, now):
+    if state == BROKEN and _is_reconciling(obj, bad, now):
         state = WAITING
-    told = "; ".join(map(_sentence, bad))
-    return Report(state, f"reports {told}" if state == HINT else f"is not ready: {told}")
+    told = "; ".join(map(_format_condition, bad))
+    return StatusReport(state, f"reports {told}" if state == HINT else f"is not ready: {told}")
 
 
-def _is_under_way(obj: AnyObject, bad: Sequence[Condition], now: float) -> bool:
+def _is_reconciling(obj: AnyObject, bad: Sequence[Condition], now: float) -> bool:
     """Tell whether an operator has lately begun to work on an object, and reports no failure."""
     if any(_FAILURE.search(each.reason) or each.type.endswith(_GOOD_WHEN_FALSE) for each in bad):
         return False
@@ -194,10 +198,10 @@ def _is_under_way(obj: AnyObject, bad: Sequence[Condition], now: float) -> bool:
     if not is_busy and not all(_UNDER_WAY.search(each.reason) for each in bad):
         return False
     dates = (obj.metadata.creation_timestamp, *(each.last_transition_time for each in bad))
-    return _is_new(dates, now)
+    return _has_recent_date(dates, now)
 
 
-def _is_new(dates: Sequence[str | None], now: float) -> bool:
+def _has_recent_date(dates: Sequence[str | None], now: float) -> bool:
     for date in filter(None, dates):
         try:
             if now - parse_time(date) < _RECONCILING_S:
@@ -207,58 +211,64 @@ def _is_new(dates: Sequence[str | None], now: float) -> bool:
     return False
 
 
-def _by_words(obj: AnyObject, now: float) -> Iterator[Report]:
+def _reports_from_state_fields(obj: AnyObject, now: float) -> Iterator[StatusReport]:
     for path in _STATE_FIELDS:
-        word = _at(obj.status, *path)
+        word = _get_path(obj.status, *path)
         if not isinstance(word, str):
             continue
-        holder = _at(obj.status, *path[:-1])
-        why = next(filter(None, (_text(_at(holder, name)) for name in _MESSAGE_FIELDS)), "")
+        holder = _get_path(obj.status, *path[:-1])
+        why = next(
+            filter(None, (_message_text(_get_path(holder, name)) for name in _MESSAGE_FIELDS)), ""
+        )
         what = f"is in phase {word}" if path == ("phase",) else f"has {'.'.join(path)} {word}"
         text = f"{what}: {why}" if why else what
         if _FAILED_WORDS.fullmatch(word):
-            is_well = _is_ready(obj.conditions) or all(_at(obj.status, *at) == w for at, w in _WELL)
-            yield Report(HINT if is_well else BROKEN, text)
+            is_well = _is_ready(obj.conditions) or all(
+                _get_path(obj.status, *at) == w for at, w in _WELL
+            )
+            yield StatusReport(HINT if is_well else BROKEN, text)
         elif _PENDING_WORDS.fullmatch(word) and not _is_ready(obj.conditions):
-            is_stuck = not _is_new([obj.metadata.creation_timestamp], now) and _has_failure(why)
-            part = next(_failed_parts(obj.status), "")
-            yield Report(BROKEN if is_stuck or part else WAITING, f"{text}{part}")
+            is_stuck = not _has_recent_date(
+                [obj.metadata.creation_timestamp], now
+            ) and _mentions_failure(why)
+            part = next(_describe_failed_items(obj.status), "")
+            yield StatusReport(BROKEN if is_stuck or part else WAITING, f"{text}{part}")
         elif word in _DRIFT_WORDS:
-            yield Report(HINT, text)
+            yield StatusReport(HINT, text)
 
 
-def _failed_parts(status: Json) -> Iterator[str]:
+def _describe_failed_items(status: Json) -> Iterator[str]:
     """Yield a phrase for each item of a list in a status whose own state word is a failure."""
     for name, items in status.items():
         for item in items if isinstance(items, list) and name != "history" else ():
-            words = (_at(item, *path) for path in _STATE_FIELDS)
+            words = (_get_path(item, *path) for path in _STATE_FIELDS)
             if any(isinstance(each, str) and _FAILED_WORDS.fullmatch(each) for each in words):
                 said = ", ".join(f"{k} {v}" for k, v in item.items() if isinstance(v, str))
                 yield f"; {name} has {said}"
 
 
-def _has_failure(message: str) -> bool:
+def _mentions_failure(message: str) -> bool:
     return re.search(rf"{_FAILURE.pattern}|wrong|refused|not found", message, re.I) is not None
 
 
-def _by_error(obj: AnyObject) -> Report:
-    ready = {name: _at(obj.status, name) for name in _READY_FIELDS}
+def _report_from_error_fields(obj: AnyObject) -> StatusReport:
+    ready = {name: _get_path(obj.status, name) for name in _READY_FIELDS}
     is_ready = any(each is True for each in ready.values()) or _is_ready(obj.conditions)
     for name in _ERROR_FIELDS:
-        if error := _text(_at(obj.status, name)):
-            return Report(HINT if is_ready else BROKEN, f"reports an error: {error}")
+        if error := _message_text(_get_path(obj.status, name)):
+            return StatusReport(HINT if is_ready else BROKEN, f"reports an error: {error}")
     for name in (name for name, value in ready.items() if value is False and not is_ready):
-        return Report(WAITING, f"is not ready: status.{name} is false")
-    return Report()
+        return StatusReport(WAITING, f"is not ready: status.{name} is false")
+    return StatusReport()
 
 
-def _at(value: Any, *path: str) -> Any:
+def _get_path(value: Any, *path: str) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return value
 
 
-def _text(value: Any) -> str:
+def _message_text(value: Any) -> str:
     """Return a message that is a string, a list of strings, or a dict with `message`."""
     if isinstance(value, list):
         return "; ".join(each for each in value if isinstance(each, str))
@@ -266,12 +276,12 @@ def _text(value: Any) -> str:
     return value if isinstance(value, str) else ""
 
 
-def complaints(conditions: Sequence[Condition]) -> list[str]:
+def describe_bad_conditions(conditions: Sequence[Condition]) -> list[str]:
     """Return a sentence for each unhealthy status condition, such as `Ready is False: ...`."""
-    return [_sentence(each) for each in _bad(conditions)]
+    return [_format_condition(each) for each in _unhealthy_conditions(conditions)]
 
 
-def _sentence(condition: Condition) -> str:
+def _format_condition(condition: Condition) -> str:
     head = f"{condition.type} is {condition.status}" if condition.status else condition.type
     return f"{head}: {condition.message or condition.reason}".rstrip(": ")
 
@@ -284,9 +294,11 @@ def _is_idle(condition: Condition) -> bool:
     return _IDLE.search(condition.reason) is not None
 
 
-def _bad(conditions: Sequence[Condition]) -> list[Condition]:
+def _unhealthy_conditions(conditions: Sequence[Condition]) -> list[Condition]:
     """Return the unhealthy conditions. Beside Ready=True, few count that are of unknown types."""
-    bad = [c for c in conditions if _is_bad(c) and not _is_idle(c) and c.type not in _HALT_TYPES]
+    bad = [
+        c for c in conditions if _is_unhealthy(c) and not _is_idle(c) and c.type not in _HALT_TYPES
+    ]
     known = [c for c in bad if c.type.endswith(_KNOWN)]
     if _is_ready(conditions):
         failed = [
@@ -306,6 +318,6 @@ def _severity(condition: Condition) -> State:
     return BROKEN if condition.type.endswith(_KNOWN) else HINT
 
 
-def _is_bad(condition: Condition) -> bool:
+def _is_unhealthy(condition: Condition) -> bool:
     good = "False" if condition.type.endswith(_GOOD_WHEN_FALSE) else "True"
     return condition.status != good

@@ -14,9 +14,9 @@ from typing import Final
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import INGRESS_CLASS, POD
 from wherry.api.times import parse_time
-from wherry.explain.observe.rights import homes_of_readers
+from wherry.explain.observe.rights import watcher_namespaces
 from wherry.explain.observe.sockets import pod_path
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 
 SPAN_S: Final = 900
@@ -44,7 +44,7 @@ _FORMATS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class LoggedRequest:
     """One line of an access log; `by_pod` tells whether a pod gave the status, or the controller."""
 
     time: float
@@ -57,7 +57,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Log:
+class AccessLog:
     """The recent requests of all pods of a controller.
 
     Attributes:
@@ -65,18 +65,18 @@ class Log:
         is_cut: Requests may be missing, since a log reached a limit or a pod's was not read.
     """
 
-    requests: Mapping[str, Sequence[Request]]
+    requests: Mapping[str, Sequence[LoggedRequest]]
     is_cut: bool
 
 
-def parse(controller: str, text: str) -> Iterator[tuple[str, Request]]:
+def parse_access_log(controller: str, text: str) -> Iterator[tuple[str, LoggedRequest]]:
     """Yield the owner and the request of each line of a pod's log that has the controller's format."""
     for line in text.splitlines():
         if found := _FORMATS[controller].match(line[:2000]):
             with suppress(ValueError):
                 yield (
                     found["owner"],
-                    Request(
+                    LoggedRequest(
                         time=parse_time(found["time"]),
                         client=found["client"],
                         host=found["host"] or "",
@@ -88,21 +88,21 @@ def parse(controller: str, text: str) -> Iterator[tuple[str, Request]]:
                 )
 
 
-def log_of(controller: str, reader: CachedReader) -> Log | Unknown:
+def get_access_log(controller: str, reader: CachedReader) -> AccessLog | UnavailableEvidence:
     """Return the requests that the controller's pods have logged within `SPAN_S`."""
-    if not reader.may_ask("requests") or reader.is_past:
-        return Unknown()
-    return reader.once(("access log", controller), partial(_read, controller, reader))
+    if not reader.may_request_evidence("requests") or reader.is_past:
+        return UnavailableEvidence()
+    return reader.memoize(("access log", controller), partial(_read_access_log, controller, reader))
 
 
-def _read(controller: str, reader: CachedReader) -> Log | Unknown:
+def _read_access_log(controller: str, reader: CachedReader) -> AccessLog | UnavailableEvidence:
     try:
-        pods = _pods(controller, reader)
+        pods = _controller_pods(controller, reader)
     except ForbiddenError:
-        return Unknown("you may not list the ingress controller's pods")
+        return UnavailableEvidence("you may not list the ingress controller's pods")
     found = defaultdict(list)
     logs = [
-        reader.request(
+        reader.request_evidence(
             "requests",
             "GET",
             f"{pod_path(pod, 'log')}?container={pod.spec.containers[0].name}&{_QUERY}",
@@ -113,26 +113,26 @@ def _read(controller: str, reader: CachedReader) -> Log | Unknown:
     ]
     if not (read := [each for each in logs if isinstance(each, bytes)]):
         return next(
-            (e for e in logs if isinstance(e, Unknown)),
-            Unknown("no pod of its controller was found"),
+            (e for e in logs if isinstance(e, UnavailableEvidence)),
+            UnavailableEvidence("no pod of its controller was found"),
         )
     for raw in read:
-        for owner, request in parse(controller, raw.decode(errors="replace")):
+        for owner, request in parse_access_log(controller, raw.decode(errors="replace")):
             found[owner].append(request)
     is_cut = any(raw.count(b"\n") >= LINES or len(raw) >= _MAX_BYTES for raw in read)
-    return Log(dict(found), is_cut or len(read) < len(pods))
+    return AccessLog(dict(found), is_cut or len(read) < len(pods))
 
 
-def _namespaces(controller: str, reader: CachedReader) -> Iterator[str]:
+def _controller_namespaces(controller: str, reader: CachedReader) -> Iterator[str]:
     """Yield where the controller may run. Anybody can give a pod its label, but not its rights."""
     yield "kube-system" if controller == WHERRY else NGINX
     if controller == NGINX:
-        yield from homes_of_readers(INGRESS_CLASS, reader)
+        yield from watcher_namespaces(INGRESS_CLASS, reader)
 
 
-def _pods(controller: str, reader: CachedReader) -> list[Pod]:
-    for namespace in _namespaces(controller, reader):
-        pods = (pod for pod in reader.all(POD, Pod, namespace) if pod.ready)
+def _controller_pods(controller: str, reader: CachedReader) -> list[Pod]:
+    for namespace in _controller_namespaces(controller, reader):
+        pods = (pod for pod in reader.list_objects(POD, Pod, namespace) if pod.ready)
         if own := [
             p for p in pods if p.metadata.labels.get("app.kubernetes.io/name") == controller
         ]:

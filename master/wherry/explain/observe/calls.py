@@ -15,9 +15,9 @@ from wherry.api.kinds import CONFIG_MAP, SERVICE
 from wherry.api.objects import Meta
 from wherry.control.explanation import BROKEN
 from wherry.explain.observe.clues import Clue
-from wherry.explain.observe.output import whole_words
-from wherry.explain.observe.variables import variables
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.observe.output import drop_truncated_word
+from wherry.explain.observe.variables import resolve_variables
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
 
@@ -57,17 +57,20 @@ _MAX_TARGETS: Final = 6
 _LEAST_SURE: Final = ("NoAddress", "NoOverlay", "NoSubnetLease")
 
 
-def blocked_call(
-    pod: Pod, manifest: Manifest, lines: Sequence[str], reader: CachedReader
+def find_blocked_call(
+    pod: Pod, manifest: ContainerManifest, lines: Sequence[str], reader: CachedReader
 ) -> Clue | None:
     """Return a clue for the first host that the container cannot reach, or None.
 
     Hosts are taken from its log `lines`, command, environment and mounted ConfigMaps.
     """
-    failures = "\n".join(whole_words(line) for line in lines if NETWORK_ERROR.search(line))
-    targets, written = _targets(pod, manifest, failures, reader)
+    failures = "\n".join(drop_truncated_word(line) for line in lines if NETWORK_ERROR.search(line))
+    targets, written = _hosts_to_trace(pod, manifest, failures, reader)
     settings = " ".join(
-        [*manifest.command, *variables(manifest, pod.metadata.namespace, reader).values.values()]
+        [
+            *manifest.command,
+            *resolve_variables(manifest, pod.metadata.namespace, reader).values.values(),
+        ]
     )
     guesses = []
     for host, port in targets:
@@ -76,10 +79,12 @@ def blocked_call(
                 helps = "connect to the name of the server's Service instead of localhost"
                 return Clue("it connects to localhost, which is its own pod", helps)
             continue
-        from wherry.explain.packet.path import follow_from  # with the proxy's and the agent's code
+        from wherry.explain.packet.path import (
+            trace_from_pod,  # with the proxy's and the agent's code
+        )
 
         with suppress(ConfigError, ForbiddenError, NotFoundError, BadRequestError):
-            for step in follow_from(reader, pod, host, port).steps:
+            for step in trace_from_pod(reader, pod, host, port).steps:
                 if step.state == BROKEN and step.reason not in _LEAST_SURE:
                     target = f"{host}:{port}" if port else host
                     is_written = any(host == each for each, _ in written) or _has_word(
@@ -92,14 +97,14 @@ def blocked_call(
     return next(iter(guesses), None)
 
 
-def _targets(
-    pod: Pod, manifest: Manifest, failures: str, reader: CachedReader
+def _hosts_to_trace(
+    pod: Pod, manifest: ContainerManifest, failures: str, reader: CachedReader
 ) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
     """Return the (host, port) pairs to follow, the surest first, and those that the manifest has."""
-    named = [each for each in _found(_IN_OUTPUT, failures) if each[0] not in _WORDS]
-    named += _of_services(failures, pod.metadata.namespace, reader)
-    written = list(_written(manifest, pod.metadata.namespace, reader))
-    written += _in_files(manifest, pod.metadata.namespace, failures, reader)
+    named = [each for each in _match_hosts(_IN_OUTPUT, failures) if each[0] not in _WORDS]
+    named += _pod_hosts_in_failures(failures, pod.metadata.namespace, reader)
+    written = list(_hosts_in_manifest(manifest, pod.metadata.namespace, reader))
+    written += _hosts_in_config_maps(manifest, pod.metadata.namespace, failures, reader)
     # Where the output names hosts, the manifest only adds their ports.
     hosts = {host for host, _ in named}
     sure = [each for each in written if each[0] in hosts or _has_word(failures, each[0])]
@@ -108,13 +113,17 @@ def _targets(
     return list(targets)[:_MAX_TARGETS], written
 
 
-def _of_services(failures: str, namespace: str, reader: CachedReader) -> Iterator[tuple[str, str]]:
+def _pod_hosts_in_failures(
+    failures: str, namespace: str, reader: CachedReader
+) -> Iterator[tuple[str, str]]:
     """Yield (host, port) for each `POD.SERVICE` in `failures`, however the program words its error."""
     with suppress(ForbiddenError):
         for pod, name, port in re.findall(
             r"\b([a-z0-9-]+)\.([a-z0-9-]+)(?![\w.-])(?::(\d{2,5}))?", failures
         )[:_MAX_TARGETS]:
-            if any(each.metadata.name == name for each in reader.all(SERVICE, Meta, namespace)):
+            if any(
+                each.metadata.name == name for each in reader.list_objects(SERVICE, Meta, namespace)
+            ):
                 yield f"{pod}.{name}", port
 
 
@@ -122,7 +131,7 @@ def _has_word(text: str, word: str) -> bool:
     return re.search(rf"(?<![\w.-]){re.escape(word)}(?![\w-])", text) is not None
 
 
-def _found(patterns: Sequence[str], text: str) -> Iterator[tuple[str, str]]:
+def _match_hosts(patterns: Sequence[str], text: str) -> Iterator[tuple[str, str]]:
     for pattern in patterns:
         for match in re.finditer(pattern, text):
             host = match["host"].rstrip(".-")
@@ -131,27 +140,35 @@ def _found(patterns: Sequence[str], text: str) -> Iterator[tuple[str, str]]:
                 yield host, match.groupdict().get("port") or usual
 
 
-def _in_files(
-    manifest: Manifest, namespace: str, failures: str, reader: CachedReader
+def _hosts_in_config_maps(
+    manifest: ContainerManifest, namespace: str, failures: str, reader: CachedReader
 ) -> Iterator[tuple[str, str]]:
     """Yield (host, port) from mounted ConfigMaps, if a Service or named in `failures`."""
     for mount in (each for each in manifest.mounts if each.type == "configMap"):
         with suppress(ForbiddenError):
-            files = (reader.json(CONFIG_MAP, mount.source["name"], namespace) or {}).get("data", {})
+            files = (reader.get_json(CONFIG_MAP, mount.source["name"], namespace) or {}).get(
+                "data", {}
+            )
             text = re.sub(r"(?m)^[ \t]*#.*", "", "\n".join(files.values())[:_MAX_FILE])
-            services = {each.metadata.name for each in reader.all(SERVICE, Meta, namespace)}
-            for host, port in _found((_URL, rf"(?<![\w./-]){_HOST}:{_PORT}", _CLUSTER_NAME), text):
+            services = {
+                each.metadata.name for each in reader.list_objects(SERVICE, Meta, namespace)
+            }
+            for host, port in _match_hosts(
+                (_URL, rf"(?<![\w./-]){_HOST}:{_PORT}", _CLUSTER_NAME), text
+            ):
                 if host not in _OWN and (
                     host in services or ".svc" in host or _has_word(failures, host)
                 ):
                     yield host, port
 
 
-def _written(manifest: Manifest, namespace: str, reader: CachedReader) -> Iterator[tuple[str, str]]:
-    values = variables(manifest, namespace, reader).values
-    yield from _found(_IN_MANIFEST, "\n".join([" ".join(manifest.command), *values.values()]))
+def _hosts_in_manifest(
+    manifest: ContainerManifest, namespace: str, reader: CachedReader
+) -> Iterator[tuple[str, str]]:
+    values = resolve_variables(manifest, namespace, reader).values
+    yield from _match_hosts(_IN_MANIFEST, "\n".join([" ".join(manifest.command), *values.values()]))
     for name, value in values.items():
         if prefix := _HOST_VARIABLE.fullmatch(name):
             port = values.get(f"{prefix[1]}_PORT") or values.get(f"{prefix[1]}PORT", "")
-            for host, own in _found((rf"^{_HOST}(?::{_PORT})?$",), value):
+            for host, own in _match_hosts((rf"^{_HOST}(?::{_PORT})?$",), value):
                 yield host, own or (port if port.isdecimal() else "")

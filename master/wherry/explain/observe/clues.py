@@ -18,13 +18,13 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.objects import ObjectMeta, Service
 from wherry.control.explanation import Fix, Ref, Write
 from wherry.explain import fix
-from wherry.explain.deletion import users_of
-from wherry.explain.observe.rights import refused_account
-from wherry.explain.observe.variables import Variables, variables
-from wherry.explain.owners import owners
-from wherry.explain.pods.manifest import Manifest, Mount
+from wherry.explain.deletion import pods_using_pvc
+from wherry.explain.observe.rights import explain_rbac_denial
+from wherry.explain.observe.variables import Variables, resolve_variables
+from wherry.explain.owners import owner_chain
+from wherry.explain.pods.manifest import ContainerManifest, MountedVolume
 from wherry.explain.reader import CachedReader
-from wherry.explain.workloads.strategy import recreate
+from wherry.explain.workloads.strategy import recreate_strategy_remedy
 
 _PATH: Final = re.compile(r"(?<![\w/:.])(/[\w.@+-]+(?:/[\w.@+-]+)*)")
 _VARIABLE: Final = re.compile(r"\b[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)+\b")
@@ -61,9 +61,9 @@ class Clue:
 
 
 @dataclass(frozen=True, slots=True)
-class _Case:
+class _LogLineContext:
     line: str
-    manifest: Manifest
+    manifest: ContainerManifest
 
     @property
     def namespace(self) -> str:
@@ -74,24 +74,24 @@ class _Case:
         return self.manifest.reader
 
     @property
-    def mount(self) -> Mount | None:
+    def mount(self) -> MountedVolume | None:
         """Return the volume mount that contains a file path in the log line, or None."""
         found = (self.manifest.mount_at(path) for path in reversed(_PATH.findall(self.line)))
         return next(filter(None, found), None)
 
 
-def find_clue(lines: Sequence[str], manifest: Manifest) -> Clue | None:
+def find_clue(lines: Sequence[str], manifest: ContainerManifest) -> Clue | None:
     """Return a clue for the last log line whose error the pod's spec explains, or None."""
     for line in reversed(lines):
         for pattern, find in _FINDERS:
             if re.search(pattern, line):
                 with suppress(ForbiddenError):
-                    for clue in find(_Case(line, manifest)):
+                    for clue in find(_LogLineContext(line, manifest)):
                         return clue
     return None
 
 
-def find_silent_clue(manifest: Manifest) -> Clue | None:
+def find_silent_clue(manifest: ContainerManifest) -> Clue | None:
     """Return a clue for a container that exits without an error: a script that `sh -c` cuts short."""
     match manifest.command:
         case [shell, "-c", script, _, *_] if shell.endswith("sh") and not re.search(
@@ -105,10 +105,10 @@ def find_silent_clue(manifest: Manifest) -> Clue | None:
             return None
 
 
-def odd_setting(manifest: Manifest) -> Clue | None:
+def find_suspicious_setting(manifest: ContainerManifest) -> Clue | None:
     """Return a clue for a variable or a subPath with a likely wrong value, or None."""
-    case = _Case("", manifest)
-    env = variables(manifest, case.namespace, case.reader)
+    case = _LogLineContext("", manifest)
+    env = resolve_variables(manifest, case.namespace, case.reader)
     entries = manifest.container.get("env", ())
     own = [each["name"] for each in entries]
     for index, each in enumerate(entries):
@@ -125,11 +125,13 @@ def odd_setting(manifest: Manifest) -> Clue | None:
                 return Clue(
                     f"{found[2]} is not replaced by its value in the variable {name}",
                     f"write $({found[2]}), and define {found[2]} before {name} in env",
-                    manifest.fix(_defined_first(found[2], own) | change if later else change)
+                    manifest.patch_fix(
+                        _move_env_first_patch(found[2], own) | change if later else change
+                    )
                     if found[2] != name
                     else None,
                 )
-    if clue := _not_replaced(manifest, env):
+    if clue := _unresolved_variable_clue(manifest, env):
         return clue
     for name, value in env.values.items():
         if name not in own and "." in name and re.search(r"(?m)^\w+=", value):
@@ -139,15 +141,15 @@ def odd_setting(manifest: Manifest) -> Clue | None:
             )
         if re.fullmatch(r"""(["'])[^"'\s]+\1""", value):
             return Clue(f"the value of {name} includes its quotation marks", "remove them")
-    return next(chain(_wrong_sub_path(case), _secret_line_feed(case)), None)
+    return next(chain(_wrong_sub_path_clues(case), _secret_newline_clues(case)), None)
 
 
-def _defined_first(name: str, names: Sequence[str]) -> Json:
+def _move_env_first_patch(name: str, names: Sequence[str]) -> Json:
     """Return the directive of a strategic merge patch that moves a variable to the top of `env`."""
     return {"$setElementOrder/env": [{"name": each} for each in dict.fromkeys((name, *names))]}
 
 
-def _not_replaced(manifest: Manifest, env: Variables) -> Clue | None:
+def _unresolved_variable_clue(manifest: ContainerManifest, env: Variables) -> Clue | None:
     """Return a clue for `$(NAME)` without such a variable, or `$NAME` in a command without a shell."""
     values = " ".join(each.get("value", "") for each in manifest.container.get("env", ()))
     for name in re.findall(r"(?<!\$)\$\(([A-Z][A-Z0-9_]+)\)", values) if env.complete else ():
@@ -165,7 +167,7 @@ def _not_replaced(manifest: Manifest, env: Variables) -> Clue | None:
     return None
 
 
-def _refused_host(case: _Case) -> Iterator[Clue]:
+def _rejected_probe_host_clues(case: _LogLineContext) -> Iterator[Clue]:
     for field in ("startupProbe", "readinessProbe", "livenessProbe"):
         asking = case.manifest.container.get(field, {}).get("httpGet")
         has_host = asking and any(
@@ -182,10 +184,10 @@ def _refused_host(case: _Case) -> Iterator[Clue]:
     )
 
 
-def _proxied(case: _Case) -> Iterator[Clue]:
+def _http_proxy_clues(case: _LogLineContext) -> Iterator[Clue]:
     values = {
         k.lower(): v
-        for k, v in variables(case.manifest, case.namespace, case.reader).values.items()
+        for k, v in resolve_variables(case.manifest, case.namespace, case.reader).values.items()
     }
     exempt = values.get("no_proxy", "")
     if (values.get("http_proxy") or values.get("https_proxy")) and not re.search(
@@ -195,7 +197,7 @@ def _proxied(case: _Case) -> Iterator[Clue]:
         yield Clue("HTTP_PROXY also applies to the cluster's Services", helps, is_guess=True)
 
 
-def _read_only(case: _Case) -> Iterator[Clue]:
+def _read_only_clues(case: _LogLineContext) -> Iterator[Clue]:
     mount, manifest = case.mount, case.manifest
     if mount is not None and mount.projected:
         yield Clue(
@@ -205,28 +207,30 @@ def _read_only(case: _Case) -> Iterator[Clue]:
     elif mount is not None and mount.read_only:
         change = {"volumeMounts": [{"mountPath": mount.mount["mountPath"], "readOnly": None}]}
         caution = "the container can then change and delete the volume's files"
-        found = None if mount.source.get("readOnly") else manifest.fix(change, caution=caution)
+        found = (
+            None if mount.source.get("readOnly") else manifest.patch_fix(change, caution=caution)
+        )
         yield Clue(
             f"volume {mount.name} is mounted read-only", "remove readOnly from that mount", found
         )
-    elif manifest.security("readOnlyRootFilesystem"):
+    elif manifest.security_context_field("readOnlyRootFilesystem"):
         at = re.search(r"(?<![\w/])/tmp\b", case.line)
         yield Clue(
             "it writes outside of its volumes, and securityContext.readOnlyRootFilesystem is true",
             f"mount an emptyDir {'at /tmp' if at else 'where it writes'}, or remove readOnlyRootFilesystem",
-            _scratch(manifest, at[0]) if at else None,
+            _scratch_volume_fix(manifest, at[0]) if at else None,
         )
 
 
-def _scratch(manifest: Manifest, path: str) -> Fix | None:
+def _scratch_volume_fix(manifest: ContainerManifest, path: str) -> Fix | None:
     name = f"scratch-{path.rpartition('/')[2]}"
     mounts = {"volumeMounts": [{"name": name, "mountPath": path}]}
-    return manifest.fix(mounts, volumes=[{"name": name, "emptyDir": {}}])
+    return manifest.patch_fix(mounts, volumes=[{"name": name, "emptyDir": {}}])
 
 
-def _denied(case: _Case) -> Iterator[Clue]:
+def _permission_denied_clues(case: _LogLineContext) -> Iterator[Clue]:
     manifest = case.manifest
-    mount, user = case.mount, manifest.security("runAsUser")
+    mount, user = case.mount, manifest.security_context_field("runAsUser")
     who = f"it runs as user {user} (runAsUser)" if user else "it may run as a user other than root"
     if mount is not None and mount.projected:
         mode = mount.source.get("defaultMode", 0o644)
@@ -234,25 +238,29 @@ def _denied(case: _Case) -> Iterator[Clue]:
         yield Clue(
             f"the files of volume {mount.name} belong to root and have mode {mode:04o}",
             f"set {mount.type}.defaultMode of that volume to {wanted:04o}",
-            manifest.set_mode(mount, wanted) if not mode & 0o001 else None,
+            manifest.default_mode_fix(mount, wanted) if not mode & 0o001 else None,
         )
-    elif mount is not None and (_is_host_path(mount, case) or manifest.security("fsGroup")):
+    elif mount is not None and (
+        _is_host_path(mount, case) or manifest.security_context_field("fsGroup")
+    ):
         yield Clue(
             f"{who}, and the files of volume {mount.name} belong to another user",
             f"chown {mount.path} in an init container with runAsUser: 0, since fsGroup does not "
             "apply to hostPath and NFS; or set runAsUser to the files' owner",
-            _chown(manifest, mount, user) if user and mount.type != "hostPath" else None,
+            _chown_init_container_fix(manifest, mount, user)
+            if user and mount.type != "hostPath"
+            else None,
         )
     elif mount is not None:
-        group = manifest.security("runAsGroup") or user
+        group = manifest.security_context_field("runAsGroup") or user
         yield Clue(
             f"{who}, and no fsGroup gives it access to volume {mount.name}",
             f"set securityContext.fsGroup of the pod{f' to {group}' if group else ''}",
-            _set_group(manifest, mount, group) if group else None,
+            _fs_group_fix(manifest, mount, group) if group else None,
         )
     elif re.search(r"bind|listen", case.line, re.IGNORECASE):
-        if not user and _dropped(manifest):
-            yield from _not_permitted(case)
+        if not user and _dropped_capabilities(manifest):
+            yield from _missing_capability_clues(case)
         sysctls = manifest.spec.get("securityContext", {}).get("sysctls", ())
         others = [each for each in sysctls if each["name"] != _LOW_PORTS]
         change = {"sysctls": [*others, {"name": _LOW_PORTS, "value": "0"}]}
@@ -263,35 +271,39 @@ def _denied(case: _Case) -> Iterator[Clue]:
             "net.ipv4.ip_unprivileged_port_start to 0 in the pod's securityContext",
             None
             if manifest.spec.get("hostNetwork")
-            else manifest.fix(securityContext=change, caution=caution),
+            else manifest.patch_fix(securityContext=change, caution=caution),
         )
     elif user:
         helps = "mount an emptyDir where it writes, or set runAsUser to the image's own user"
         yield Clue(f"{who}, who does not own the image's files", helps)
 
 
-def _set_group(manifest: Manifest, mount: Mount, group: object) -> Fix | None:
+def _fs_group_fix(manifest: ContainerManifest, mount: MountedVolume, group: object) -> Fix | None:
     caution = "this changes the group of all files on the pod's volumes"
-    found = manifest.fix(securityContext={"fsGroup": group}, caution=caution)
+    found = manifest.patch_fix(securityContext={"fsGroup": group}, caution=caution)
     if found and found.writes[0].about.kind == k.DEPLOYMENT and "claimName" in mount.source:
         # A node leaves the group of a local volume alone while the old pod has it mounted.
-        first = recreate(found.writes[0].about, manifest.reader).fix
+        first = recreate_strategy_remedy(found.writes[0].about, manifest.reader).fix
         caution += "; it also sets the strategy Recreate, so each rollout has some downtime"
         return first and replace(found, writes=(*first.writes, *found.writes), caution=caution)
     return found
 
 
-def _is_host_path(mount: Mount, case: _Case) -> bool:
+def _is_host_path(mount: MountedVolume, case: _LogLineContext) -> bool:
     name = mount.source.get("claimName")
     with suppress(ForbiddenError):
-        claim = case.reader.json(k.PERSISTENT_VOLUME_CLAIM, name, case.namespace) if name else None
+        claim = (
+            case.reader.get_json(k.PERSISTENT_VOLUME_CLAIM, name, case.namespace) if name else None
+        )
         if bound := (claim or {}).get("spec", {}).get("volumeName"):
-            volume = case.reader.json(k.PERSISTENT_VOLUME, bound) or {}
+            volume = case.reader.get_json(k.PERSISTENT_VOLUME, bound) or {}
             return not {"hostPath", "nfs"}.isdisjoint(volume.get("spec", ()))
     return mount.type in ("hostPath", "nfs")
 
 
-def _chown(manifest: Manifest, mount: Mount, user: object) -> Fix | None:
+def _chown_init_container_fix(
+    manifest: ContainerManifest, mount: MountedVolume, user: object
+) -> Fix | None:
     container = {
         "name": f"chown-{mount.name}"[:63].rstrip("-"),
         "image": manifest.container.get("image"),
@@ -303,24 +315,24 @@ def _chown(manifest: Manifest, mount: Mount, user: object) -> Fix | None:
         f"this runs a container as root, which gives all files in {mount.path} to user {user}; "
         "the image must have chown"
     )
-    return manifest.fix(initContainers=[container], caution=caution)
+    return manifest.patch_fix(initContainers=[container], caution=caution)
 
 
-def _dropped(manifest: Manifest) -> list[str]:
+def _dropped_capabilities(manifest: ContainerManifest) -> list[str]:
     return list(
         manifest.container.get("securityContext", {}).get("capabilities", {}).get("drop", ())
     )
 
 
-def _not_permitted(case: _Case) -> Iterator[Clue]:
+def _missing_capability_clues(case: _LogLineContext) -> Iterator[Clue]:
     manifest = case.manifest
     have = manifest.container.get("securityContext", {}).get("capabilities", {}).get("add", [])
     needed = next((list(c) for words, c in _CAPABILITIES if re.search(words, case.line)), [])
-    if user := manifest.security("runAsUser"):
+    if user := manifest.security_context_field("runAsUser"):
         lacks = f"the capability {needed[0]}" if needed else "capabilities"
         helps = "use an image that is made to run without root, or remove runAsUser"
         yield Clue(f"it runs as user {user} (runAsUser), who lacks {lacks}", helps)
-    dropped = _dropped(manifest)
+    dropped = _dropped_capabilities(manifest)
     ports = [each["containerPort"] for each in manifest.container.get("ports", ())]
     if "CHOWN" in needed and any(port < 1024 for port in ports):
         needed.append("NET_BIND_SERVICE")
@@ -335,19 +347,21 @@ def _not_permitted(case: _Case) -> Iterator[Clue]:
         yield Clue(
             f"it lacks the capability {lacking[0]}{f': {why}' if why else ''}",
             f"add {', '.join(lacking)} to securityContext.capabilities.add",
-            manifest.fix(change, caution="this gives the container some of root's privileges"),
+            manifest.patch_fix(
+                change, caution="this gives the container some of root's privileges"
+            ),
         )
     elif not needed:
         helps = "find the capability for that call in capabilities(7), and add it to securityContext.capabilities.add"
         yield Clue(why or "it lacks a capability", helps, is_guess=True)
 
 
-def _locked(case: _Case) -> Iterator[Clue]:
+def _locked_volume_clues(case: _LogLineContext) -> Iterator[Clue]:
     """Yield a clue if another running pod uses one of the container's claims."""
     me, reader = case.manifest.pod, case.reader
-    mine = owners(me, reader)
+    mine = owner_chain(me, reader)
     for claim in filter(None, (each.source.get("claimName") for each in case.manifest.mounts)):
-        for pod in users_of(ObjectMeta(name=claim, namespace=me.namespace), reader):
+        for pod in pods_using_pvc(ObjectMeta(name=claim, namespace=me.namespace), reader):
             other = Ref.of(k.POD, pod.metadata)
             if other.name == me.name or not any(
                 s.state.running for s in pod.status.container_statuses
@@ -355,33 +369,37 @@ def _locked(case: _Case) -> Iterator[Clue]:
                 continue
             text, theirs = (
                 f"{other} holds the lock on persistentvolumeclaim/{claim}",
-                owners(other, reader),
+                owner_chain(other, reader),
             )
             if len(mine) == 2 and mine[1].kind == k.DEPLOYMENT and mine[1:] == theirs[1:]:
-                spec = (reader.json(k.DEPLOYMENT, mine[1].name, me.namespace) or {}).get("spec", {})
+                spec = (reader.get_json(k.DEPLOYMENT, mine[1].name, me.namespace) or {}).get(
+                    "spec", {}
+                )
                 if spec.get("replicas") == 1:
                     text += ", and the rollout keeps that old pod until the new one is ready"
-                    helps, found = recreate(mine[1], reader)
+                    helps, found = recreate_strategy_remedy(mine[1], reader)
                     again = Write("delete", me)  # or it waits out its back-off while no pod serves
                     yield Clue(text, helps, found and replace(found, writes=(*found.writes, again)))
                 helps = "run one replica, or use a StatefulSet, which gives each pod its own PVC"
-                yield Clue(text, helps, fix.scale(mine[1], 1, reader) if mine == theirs else None)
+                yield Clue(
+                    text, helps, fix.scale_fix(mine[1], 1, reader) if mine == theirs else None
+                )
             yield Clue(text, "stop that pod, or give each pod its own PVC")
 
 
-def _no_file(case: _Case) -> Iterator[Clue]:
+def _missing_file_clues(case: _LogLineContext) -> Iterator[Clue]:
     there = {
         each.path if each.mount.get("subPath") == name else f"{each.path}/{name}"
         for each in case.manifest.mounts
-        for name in _files(each, case)
+        for name in _mounted_file_names(each, case)
     }
     if there.intersection(_PATH.findall(case.line)):
         return  # the file exists, and the error is about what it holds
     mount = case.mount
     if "is a directory" in case.line.lower() or (mount and "subPath" in mount.mount):
-        yield from _wrong_sub_path(case)
+        yield from _wrong_sub_path_clues(case)
     if mount is not None and "subPath" not in mount.mount:
-        files = _files(mount, case)
+        files = _mounted_file_names(mount, case)
         has = f", which has {', '.join(files)}," if files else ""
         yield Clue(
             f"volume {mount.name}{has} is mounted at {mount.path}, and hides the image's files there",
@@ -389,22 +407,22 @@ def _no_file(case: _Case) -> Iterator[Clue]:
         )
     for each in (m for m in case.manifest.mounts if m.type in ("configMap", "secret")):
         names = {path.rpartition("/")[2] for path in _PATH.findall(case.line)}
-        for name in sorted(names.intersection(_files(each, case))):
+        for name in sorted(names.intersection(_mounted_file_names(each, case))):
             where = each.path if "subPath" in each.mount else f"{each.path}/{name}"
             yield Clue(
                 f"volume {each.name} has that file at {where}", "correct mountPath, or the path"
             )
 
 
-def _wrong_sub_path(case: _Case) -> Iterator[Clue]:
+def _wrong_sub_path_clues(case: _LogLineContext) -> Iterator[Clue]:
     for mount in (each for each in case.manifest.mounts if each.type in ("configMap", "secret")):
         sub, name = mount.mount.get("subPath"), mount.path.rpartition("/")[2]
-        files = _files(mount, case) if sub or "." in name else []
+        files = _mounted_file_names(mount, case) if sub or "." in name else []
         if not sub and name in files:
             yield Clue(
                 f"{mount.path} is a directory, and the file is at {mount.path}/{name}",
                 f"to mount just that file, set subPath to {name}",
-                case.manifest.fix({"volumeMounts": [mount.mount | {"subPath": name}]}),
+                case.manifest.patch_fix({"volumeMounts": [mount.mount | {"subPath": name}]}),
             )
         if (
             sub
@@ -416,28 +434,31 @@ def _wrong_sub_path(case: _Case) -> Iterator[Clue]:
                 f"subPath {sub} is not among the files of volume {mount.name} ({', '.join(files)}), "
                 f"so {mount.path} is an empty directory",
                 f"set subPath to {' or '.join(files)}",
-                case.manifest.fix(change) if len(files) == 1 else None,
+                case.manifest.patch_fix(change) if len(files) == 1 else None,
             )
 
 
-def _files(mount: Mount, case: _Case) -> list[str]:
+def _mounted_file_names(mount: MountedVolume, case: _LogLineContext) -> list[str]:
     source = mount.source
     if items := source.get("items"):
         return [each["path"] for each in items][:_MAX_FILES]
     kind = {"configMap": k.CONFIG_MAP, "secret": k.SECRET}.get(mount.type)
     name = source.get("name") or source.get("secretName")
     with suppress(ForbiddenError):
-        found = case.reader.json(kind, name, case.namespace) if kind and name else None
+        found = case.reader.get_json(kind, name, case.namespace) if kind and name else None
         return sorted(
             key for part in ("data", "binaryData") for key in (found or {}).get(part, ())
         )[:_MAX_FILES]
     return []
 
 
-def _variables(case: _Case) -> Iterator[Clue]:
-    named, env = _VARIABLE.findall(case.line), variables(case.manifest, case.namespace, case.reader)
+def _env_variable_clues(case: _LogLineContext) -> Iterator[Clue]:
+    named, env = (
+        _VARIABLE.findall(case.line),
+        resolve_variables(case.manifest, case.namespace, case.reader),
+    )
     if case.manifest.spec.get("enableServiceLinks", True):
-        for service in case.reader.all(k.SERVICE, Service, case.namespace):
+        for service in case.reader.list_objects(k.SERVICE, Service, case.namespace):
             name, ip = (
                 f"{service.metadata.name.upper().replace('-', '_')}_PORT",
                 service.spec.cluster_ip,
@@ -448,7 +469,7 @@ def _variables(case: _Case) -> Iterator[Clue]:
                 yield Clue(
                     f"service/{service.metadata.name} sets the variable {name} to tcp://ADDRESS:PORT",
                     f"set enableServiceLinks: false in the pod's spec, or set {name} in env",
-                    case.manifest.fix(enableServiceLinks=False),
+                    case.manifest.patch_fix(enableServiceLinks=False),
                 )
     for name in named if _LACKING.search(case.line) else ():
         if name not in env.names:
@@ -458,7 +479,7 @@ def _variables(case: _Case) -> Iterator[Clue]:
             yield Clue(f"the container has no variable {name}{alike}{sure}", f"set {name} in env")
 
 
-def _unexpanded(case: _Case) -> Iterator[Clue]:
+def _unexpanded_variable_clues(case: _LogLineContext) -> Iterator[Clue]:
     words = [
         *case.manifest.command,
         *(e.get("value", "") for e in case.manifest.container.get("env", ())),
@@ -471,8 +492,8 @@ def _unexpanded(case: _Case) -> Iterator[Clue]:
             )
 
 
-def _secret_line_feed(case: _Case) -> Iterator[Clue]:
-    for name, origin in variables(
+def _secret_newline_clues(case: _LogLineContext) -> Iterator[Clue]:
+    for name, origin in resolve_variables(
         case.manifest, case.namespace, case.reader
     ).with_line_feed.items():
         yield Clue(
@@ -481,30 +502,32 @@ def _secret_line_feed(case: _Case) -> Iterator[Clue]:
         )
 
 
-def _wrong_login(case: _Case) -> Iterator[Clue]:
-    yield from _secret_line_feed(case)
-    for name, origin in variables(case.manifest, case.namespace, case.reader).encoded_twice.items():
+def _wrong_login_clues(case: _LogLineContext) -> Iterator[Clue]:
+    yield from _secret_newline_clues(case)
+    for name, origin in resolve_variables(
+        case.manifest, case.namespace, case.reader
+    ).encoded_twice.items():
         text = f"the variable {name} comes from a Secret whose value is base64-encoded twice"
         helps = f"for {origin}, put the plain value into stringData, or encode it once for data"
         yield Clue(text, helps, is_guess=True)
 
 
-def _rights(case: _Case) -> Iterator[Clue]:
-    if found := refused_account(case.line, case.manifest):
+def _rbac_denial_clues(case: _LogLineContext) -> Iterator[Clue]:
+    if found := explain_rbac_denial(case.line, case.manifest):
         yield Clue(found[0], *found[1])
 
 
-def _no_token(case: _Case) -> Iterator[Clue]:
+def _missing_token_clues(case: _LogLineContext) -> Iterator[Clue]:
     if case.manifest.mount_at("/var/run/secrets/kubernetes.io/serviceaccount") is None:
         caution = "the pod can then call the API as its ServiceAccount"
         yield Clue(
             "the pod has no token of its ServiceAccount",
             "set automountServiceAccountToken: true in the pod's spec",
-            case.manifest.fix(automountServiceAccountToken=True, caution=caution),
+            case.manifest.patch_fix(automountServiceAccountToken=True, caution=caution),
         )
 
 
-def _port_in_use(case: _Case) -> Iterator[Clue]:
+def _port_in_use_clues(case: _LogLineContext) -> Iterator[Clue]:
     others = [
         c["name"] for c in case.manifest.spec["containers"] if c["name"] != case.manifest.name
     ]
@@ -519,14 +542,14 @@ def _port_in_use(case: _Case) -> Iterator[Clue]:
         )
 
 
-def _format(_case: _Case) -> Iterator[Clue]:
+def _exec_format_clues(_case: _LogLineContext) -> Iterator[Clue]:
     yield Clue(
         "the kernel cannot run that file",
         "use an image for the node's CPU; a script needs a first line with #!, and no CRLF",
     )
 
 
-def _no_space(case: _Case) -> Iterator[Clue]:
+def _no_space_clues(case: _LogLineContext) -> Iterator[Clue]:
     if (mount := case.mount) is not None:
         field = "emptyDir.sizeLimit" if mount.type == "emptyDir" else "the size"
         yield Clue(f"volume {mount.name} is full", f"raise {field} of that volume, or delete files")
@@ -534,23 +557,26 @@ def _no_space(case: _Case) -> Iterator[Clue]:
         yield Clue("/dev/shm has 64 MiB", "mount an emptyDir with medium: Memory at /dev/shm")  # noqa: S108
 
 
-_FINDERS: Final[Sequence[tuple[str, Callable[[_Case], Iterator[Clue]]]]] = (
-    (r"(?i)read-only file ?system|EROFS", _read_only),
-    (r"system:serviceaccount:", _rights),
-    (r"kubernetes\.io/serviceaccount", _no_token),
-    (r"(?i)permission denied|EACCES", _denied),
-    (r"(?i)\bf?lock(ed|file)?\b|another (process|instance|server)", _locked),
-    (r"(?i)operation not permitted|EPERM|are you root", _not_permitted),
+_FINDERS: Final[Sequence[tuple[str, Callable[[_LogLineContext], Iterator[Clue]]]]] = (
+    (r"(?i)read-only file ?system|EROFS", _read_only_clues),
+    (r"system:serviceaccount:", _rbac_denial_clues),
+    (r"kubernetes\.io/serviceaccount", _missing_token_clues),
+    (r"(?i)permission denied|EACCES", _permission_denied_clues),
+    (r"(?i)\bf?lock(ed|file)?\b|another (process|instance|server)", _locked_volume_clues),
+    (r"(?i)operation not permitted|EPERM|are you root", _missing_capability_clues),
     (
         r"(?i)no such file|ENOENT|(file|/[\w.-]+:?) not found|is a directory|directory index|can't open|does not exist",
-        _no_file,
+        _missing_file_clues,
     ),
-    (r"(?i)DisallowedHost|ALLOWED_HOSTS|(invalid|blocked|untrusted) (http_)?host\b", _refused_host),
-    (r"(?i)address (already )?in use|EADDRINUSE", _port_in_use),
-    (r"(?i)exec format error", _format),
-    (r"(?i)no space left|ENOSPC", _no_space),
-    (r"\$[({]?\w", _unexpanded),
-    (r"[A-Z0-9]_[A-Z]|tcp://", _variables),
-    (r"(?i)password|authenticat|access denied|unauthori|invalid|\b401\b", _wrong_login),
-    (r"(?i)proxy|\b50[234]\b|refused|timed? ?out", _proxied),
+    (
+        r"(?i)DisallowedHost|ALLOWED_HOSTS|(invalid|blocked|untrusted) (http_)?host\b",
+        _rejected_probe_host_clues,
+    ),
+    (r"(?i)address (already )?in use|EADDRINUSE", _port_in_use_clues),
+    (r"(?i)exec format error", _exec_format_clues),
+    (r"(?i)no space left|ENOSPC", _no_space_clues),
+    (r"\$[({]?\w", _unexpanded_variable_clues),
+    (r"[A-Z0-9]_[A-Z]|tcp://", _env_variable_clues),
+    (r"(?i)password|authenticat|access denied|unauthori|invalid|\b401\b", _wrong_login_clues),
+    (r"(?i)proxy|\b50[234]\b|refused|timed? ?out", _http_proxy_clues),
 )

@@ -8,8 +8,8 @@ from wherry.api import kinds as k
 from wherry.api.history import Change
 from wherry.control.explanation import Ref
 from wherry.explain import fix
-from wherry.explain.observe.recorded import changes_of, describe, is_deletion
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.observe.recorded import changes_of, describe_change, is_deletion
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 
 _SPANS_S: Final = (3600.0, float("inf"))
 """The last hour is read first: a week of status writes may be too much."""
@@ -19,7 +19,7 @@ _NOT_REMADE: Final = (k.SECRET, k.PERSISTENT_VOLUME_CLAIM)
 def undo_command(ref: Ref, *flags: str) -> str:
     """Return the `wherry undo` for an object as a line for a shell."""
     where = ("-n", ref.namespace) if ref.kind.namespaced else ()
-    return shlex.join(["wherry", "undo", fix.target(ref), *where, *flags])
+    return shlex.join(["wherry", "undo", fix.kubectl_target(ref), *where, *flags])
 
 
 def last_deletion(changes: Sequence[Change]) -> Change | None:
@@ -28,7 +28,7 @@ def last_deletion(changes: Sequence[Change]) -> Change | None:
     return next((each for each in deletions if each.uid == deletions[-1].uid), None)
 
 
-def deletion_text(ref: Ref, reader: CachedReader) -> str | Unknown:
+def deletion_text(ref: Ref, reader: CachedReader) -> str | UnavailableEvidence:
     """Say who deleted `ref` or its namespace, and what brings it back; "" if nobody did."""
     deletion = _recorded_deletion(ref, reader)
     if not isinstance(deletion, Change):
@@ -37,7 +37,7 @@ def deletion_text(ref: Ref, reader: CachedReader) -> str | Unknown:
         home = Ref(k.NAMESPACE, ref.namespace)
         if isinstance(its := _recorded_deletion(home, reader), Change):
             ref, deletion = home, its
-    text = describe(ref, deletion, reader)
+    text = describe_change(ref, deletion, reader)
     is_remade = deletion.owner and ref.kind not in _NOT_REMADE
     if reader.is_past or is_remade:
         return text
@@ -50,10 +50,10 @@ def not_found_hint(kind: k.Kind, name: str, namespace: str, reader: CachedReader
     return f": {text}" if text and isinstance(text, str) else ""
 
 
-def _recorded_deletion(ref: Ref, reader: CachedReader) -> Change | Unknown | None:
+def _recorded_deletion(ref: Ref, reader: CachedReader) -> Change | UnavailableEvidence | None:
     for span_s in _SPANS_S:
         changes = changes_of(ref, max(reader.now - span_s, 0), reader)
-        if isinstance(changes, Unknown):
+        if isinstance(changes, UnavailableEvidence):
             return changes
         if changes:
             return last_deletion(changes) if changes[-1].type == "DELETED" else None

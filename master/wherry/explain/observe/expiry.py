@@ -20,7 +20,7 @@ from wherry.control.explanation import BROKEN, HINT, Ref, State
 from wherry.explain.answer import Answer
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import GATEWAY, references
+from wherry.explain.references import GATEWAY, find_references
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -40,31 +40,31 @@ _MAX_VALUE: Final = 100_000
 _RENEW: Final = "put a new certificate into the Secret, or repair what should renew it"
 
 
-def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_secret_expiry(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield findings on expired certificates and tokens in `obj` or the Secrets it uses.
 
     A webhook's `caBundle` and the host names of an Ingress's certificates are checked too.
     """
     meta = obj["metadata"]
     if kind == k.SECRET:
-        yield from _of_secret(obj, reader.now)
+        yield from _expiry_findings(obj, reader.now)
     for name, namespace in {
-        (r.name, r.namespace): 0 for r in references(kind, obj) if r.kind == k.SECRET
+        (r.name, r.namespace): 0 for r in find_references(kind, obj) if r.kind == k.SECRET
     }:
         with suppress(ForbiddenError):
-            if secret := reader.json(k.SECRET, name, namespace):
-                yield from _of_secret(secret, reader.now)
+            if secret := reader.get_json(k.SECRET, name, namespace):
+                yield from _expiry_findings(secret, reader.now)
     for tls in obj["spec"].get("tls", ()) if kind == k.INGRESS else ():
         if tls.get("secretName") and (
-            secret := reader.json(k.SECRET, tls["secretName"], meta["namespace"])
+            secret := reader.get_json(k.SECRET, tls["secretName"], meta["namespace"])
         ):
-            yield from _other_hosts(secret, tls.get("hosts", ()))
+            yield from _check_certificate_hosts(secret, tls.get("hosts", ()))
     if kind == k.INGRESS:
-        yield from _unlisted_hosts(obj)
+        yield from _check_tls_hosts(obj)
     for hook in obj.get("webhooks", ()):
         ends = [
             c.not_valid_after_utc.timestamp()
-            for c in _certificates(hook["clientConfig"].get("caBundle"))
+            for c in _parse_certificates(hook["clientConfig"].get("caBundle"))
         ]
         if ends and max(ends) < reader.now:
             cause = f"trusts a CA that expired at {format_time(max(ends))}: calls of {hook['name']} fail"
@@ -78,7 +78,7 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
             )
 
 
-def _unlisted_hosts(ingress: Json) -> Iterator[Answer]:
+def _check_tls_hosts(ingress: Json) -> Iterator[Answer]:
     """Yield a hint if no host of `spec.tls` is a host of `spec.rules`, so that none gets HTTPS."""
     meta, spec = ingress["metadata"], ingress["spec"]
     served = [rule.get("host", "") for rule in spec.get("rules", ())]
@@ -100,12 +100,12 @@ def _unlisted_hosts(ingress: Json) -> Iterator[Answer]:
         )
 
 
-def _ref(secret: Json) -> Ref:
+def _secret_ref(secret: Json) -> Ref:
     meta = secret["metadata"]
     return Ref(k.SECRET, meta["name"], meta["namespace"], meta.get("uid", ""))
 
 
-def _certificates(value: str | None) -> "list[x509.Certificate]":
+def _parse_certificates(value: str | None) -> "list[x509.Certificate]":
     with suppress(ValueError):
         if b"-----BEGIN" in (pem := base64.b64decode(value or "")):
             from cryptography import x509  # slow, and most Secrets hold no certificate
@@ -115,13 +115,13 @@ def _certificates(value: str | None) -> "list[x509.Certificate]":
     return []
 
 
-def _of_secret(secret: Json, now: float) -> Iterator[Answer]:
-    about = _ref(secret)
+def _expiry_findings(secret: Json, now: float) -> Iterator[Answer]:
+    about = _secret_ref(secret)
     for key, value in sorted((secret.get("data") or {}).items()):
         if not value or len(value) > _MAX_VALUE:
             continue
         # Of a chain only the first counts; a bundle of authorities may keep old ones.
-        chain = _certificates(value)
+        chain = _parse_certificates(value)
         for leaf in chain[:1] if key == "tls.crt" or len(chain) == 1 else ():
             begin, end = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
             has = f"has a certificate in {key} that"
@@ -142,13 +142,13 @@ def _of_secret(secret: Json, now: float) -> Iterator[Answer]:
                     f"{has} expires at {format_time(end)}",
                     _RENEW,
                 )
-        if (end := _token_end(base64.b64decode(value))) < now:
+        if (end := _token_expiry(base64.b64decode(value))) < now:
             cause = f"has a token in {key} that expired at {format_time(end)}"
             helps = "put a new token into the Secret; a projected serviceAccountToken renews itself"
             yield Answer(about, HINT, "TokenExpired", cause, helps)
 
 
-def _token_end(value: bytes) -> float:
+def _token_expiry(value: bytes) -> float:
     """Return `exp` of the first JSON Web Token in a value; infinity if there is none."""
     if found := _TOKEN.search(value):
         with suppress(ValueError, msgspec.DecodeError):
@@ -158,10 +158,10 @@ def _token_end(value: bytes) -> float:
     return float("inf")
 
 
-def _other_hosts(secret: Json, hosts: Sequence[str]) -> Iterator[Answer]:
+def _check_certificate_hosts(secret: Json, hosts: Sequence[str]) -> Iterator[Answer]:
     from cryptography import x509
 
-    for leaf in _certificates((secret.get("data") or {}).get("tls.crt"))[:1]:
+    for leaf in _parse_certificates((secret.get("data") or {}).get("tls.crt"))[:1]:
         names: list[str] = []
         with suppress(x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
             found = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -170,4 +170,4 @@ def _other_hosts(secret: Json, hosts: Sequence[str]) -> Iterator[Answer]:
             if host not in names and f"*.{host.partition('.')[2]}" not in names:
                 cause = f"has a certificate for {', '.join(names[:5]) or 'no host name'}, and not for {host}"
                 helps = f"get a certificate with {host} as subjectAltName, or correct spec.tls"
-                yield Answer(_ref(secret), HINT, "CertificateMismatch", cause, helps)
+                yield Answer(_secret_ref(secret), HINT, "CertificateMismatch", cause, helps)

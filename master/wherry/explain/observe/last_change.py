@@ -14,10 +14,15 @@ from wherry.api.objects import Service
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.observe.deleted import deletion_text, undo_command
-from wherry.explain.observe.recorded import changes_of, describe, timeline, who
-from wherry.explain.owners import owners
-from wherry.explain.reader import CachedReader, Unknown
-from wherry.explain.references import references
+from wherry.explain.observe.recorded import (
+    change_author,
+    changes_of,
+    describe_change,
+    namespace_changes,
+)
+from wherry.explain.owners import owner_chain
+from wherry.explain.reader import CachedReader, UnavailableEvidence
+from wherry.explain.references import find_references
 from wherry.explain.traffic.service import slices_of
 
 _SPANS_S: Final = (3600.0, 86_400.0)
@@ -33,38 +38,44 @@ _IGNORED: Final = ("spec.nodeName", "spec.taints")
 change."""
 
 
-def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | Unknown]:
+def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | UnavailableEvidence]:
     """Yield the latest recorded edits or deletions that may have caused `answer`'s problem."""
     ref = answer.culprit or answer.about
     if not ref.uid and answer.reason in ("NotFound", "StorageClassNotFound"):
-        yield from _deletion(ref, reader)
+        yield from _deletion_evidence(ref, reader)
         return
     if answer.reason == "SelectorMatchesNoPod" and ref.kind == k.SERVICE:
-        yield from _lost_pods(ref, reader)
-    above = owners(ref, reader) if ref.kind == k.POD else []
-    yield from _last(above[-1] if above else ref, reader, _TEMPLATE if above else _fields(ref))
-    if ref.kind == k.POD and (pod := reader.json(k.POD, ref.name, ref.namespace)):
+        yield from _deleted_pods_evidence(ref, reader)
+    above = owner_chain(ref, reader) if ref.kind == k.POD else []
+    yield from _last_change_evidence(
+        above[-1] if above else ref, reader, _TEMPLATE if above else _relevant_field_prefixes(ref)
+    )
+    if ref.kind == k.POD and (pod := reader.get_json(k.POD, ref.name, ref.namespace)):
         used = {
-            (r.kind, r.name): None for r in references(k.POD, pod) if is_consumed(r.kind, r.name)
+            (r.kind, r.name): None
+            for r in find_references(k.POD, pod)
+            if is_config_reference(r.kind, r.name)
         }
         for kind, name in list(used)[:_MAX_CONSUMED]:
-            found = _last(Ref(kind, name, ref.namespace), reader, ("data", "binaryData"))
+            found = _last_change_evidence(
+                Ref(kind, name, ref.namespace), reader, ("data", "binaryData")
+            )
             yield from (each for each in found if isinstance(each, Evidence))
 
 
-def _fields(ref: Ref) -> tuple[str, ...]:
+def _relevant_field_prefixes(ref: Ref) -> tuple[str, ...]:
     """Return the prefixes of the field paths whose change can affect the object's state."""
     labels = ("metadata.labels",) if ref.kind in (k.POD, k.NODE) else ()
     notes = ("metadata.annotations",) if ref.kind in (k.INGRESS, k.SERVICE) else ()
     return ("spec", "data", "binaryData", "webhooks", "subjects", "rules", *labels, *notes)
 
 
-def is_consumed(kind: k.Kind, name: str) -> bool:
+def is_config_reference(kind: k.Kind, name: str) -> bool:
     """Tell whether a pod's reference is to a ConfigMap or Secret, but not `kube-root-ca.crt`."""
     return kind in (k.CONFIG_MAP, k.SECRET) and name != "kube-root-ca.crt"
 
 
-def is_edit(change: Change, fields: tuple[str, ...]) -> bool:
+def modifies_fields(change: Change, fields: tuple[str, ...]) -> bool:
     """Tell whether `change` modified a field whose path starts with one of `fields`.
 
     A change of a Secret that lists no field counts too, since history does not record its values.
@@ -76,34 +87,36 @@ def is_edit(change: Change, fields: tuple[str, ...]) -> bool:
     return any(each.startswith(fields) and not each.startswith(_IGNORED) for each in change.fields)
 
 
-def _last(ref: Ref, reader: CachedReader, fields: tuple[str, ...]) -> Iterator[Evidence | Unknown]:
+def _last_change_evidence(
+    ref: Ref, reader: CachedReader, fields: tuple[str, ...]
+) -> Iterator[Evidence | UnavailableEvidence]:
     for span_s in _SPANS_S:
         changes = changes_of(ref, reader.now - span_s, reader)
-        if isinstance(changes, Unknown):
+        if isinstance(changes, UnavailableEvidence):
             if span_s == _SPANS_S[0]:
                 yield changes
             return
         for change in reversed(changes):
-            if is_edit(change, fields) and not (
-                ref.kind in _BOUND and who(change).startswith("system:")
+            if modifies_fields(change, fields) and not (
+                ref.kind in _BOUND and change_author(change).startswith("system:")
             ):
-                yield Evidence("change", describe(ref, change, reader), ref)
+                yield Evidence("change", describe_change(ref, change, reader), ref)
                 return
             if change.type == "ADDED":
                 if not change.found and (ref.kind == k.NETWORK_POLICY or change is not changes[0]):
-                    yield Evidence("change", describe(ref, change, reader), ref)
+                    yield Evidence("change", describe_change(ref, change, reader), ref)
                 return
 
 
-def _deletion(ref: Ref, reader: CachedReader) -> Iterator[Evidence | Unknown]:
+def _deletion_evidence(ref: Ref, reader: CachedReader) -> Iterator[Evidence | UnavailableEvidence]:
     text = deletion_text(ref, reader)
-    if isinstance(text, Unknown):
+    if isinstance(text, UnavailableEvidence):
         yield text
     elif text:
         yield Evidence("change", text, ref)
 
 
-def lost_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] | None:
+def find_deleted_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] | None:
     """Find the deleted workload or pod that `service` used to select, and its deletion.
 
     History is searched around the last change of the Service's EndpointSlice. Return None if there
@@ -117,7 +130,7 @@ def lost_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] 
         )
         ends = [each.time for each in changes[-1:]] if isinstance(changes, list) else []
     for end in ends:
-        found = timeline(namespace, end - 300, min(end + 5, reader.now), reader)
+        found = namespace_changes(namespace, end - 300, min(end + 5, reader.now), reader)
         gone = [c for c in (found if isinstance(found, list) else ()) if c.type == "DELETED"]
         candidates = [c for c in reversed(gone) if c.kind in _SELECTED and not c.owner]
         for change in candidates[:_MAX_CONSUMED]:
@@ -131,10 +144,10 @@ def lost_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] 
     return None
 
 
-def _lost_pods(ref: Ref, reader: CachedReader) -> Iterator[Evidence]:
-    service = reader.one(k.SERVICE, Service, ref.name, ref.namespace)
-    if service is not None and (lost := lost_workload(service, reader)):
-        text = describe(*lost, reader)
+def _deleted_pods_evidence(ref: Ref, reader: CachedReader) -> Iterator[Evidence]:
+    service = reader.get_object(k.SERVICE, Service, ref.name, ref.namespace)
+    if service is not None and (lost := find_deleted_workload(service, reader)):
+        text = describe_change(*lost, reader)
         if not reader.is_past:
             text += f"; '{undo_command(lost[0])}' restores it"
         yield Evidence("change", text, lost[0], deleted=True)

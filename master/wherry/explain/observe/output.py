@@ -6,7 +6,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from wherry.explain.observe.sockets import pod_path
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 
 MAX_LINES: Final = 5
@@ -35,25 +35,29 @@ _FRAME: Final = re.compile(
 """A line of a stack trace, or one without words."""
 
 
-def lines_of(
+def read_log_lines(
     pod: Pod, container: str, reader: CachedReader, *, previous: bool = False, recent: bool = False
-) -> list[str] | Unknown:
-    """Return the last lines of a container's log, or `Unknown` if it cannot be read.
+) -> list[str] | UnavailableEvidence:
+    """Return the last lines of a container's log, or `UnavailableEvidence` if it cannot be read.
 
     `previous` reads the run before the last restart, and `recent` only the last five minutes.
     """
-    raw = reader.request(
+    raw = reader.request_evidence(
         "recent output" if recent else "output",
         "GET",
         log_path(pod, container, previous=previous, recent=recent),
         namespace=pod.metadata.namespace,
         node=pod.spec.node_name,
     )
-    return raw if isinstance(raw, Unknown) else split(raw.decode(errors="replace"))
+    return (
+        raw
+        if isinstance(raw, UnavailableEvidence)
+        else split_log_lines(raw.decode(errors="replace"))
+    )
 
 
 def log_path(pod: Pod, container: str, *, previous: bool = False, recent: bool = False) -> str:
-    """Return the API path from which `lines_of` reads."""
+    """Return the API path from which `read_log_lines` reads."""
     query: dict[str, object] = {"container": container, **_TAIL}
     if previous:
         query["previous"] = "true"
@@ -62,7 +66,7 @@ def log_path(pod: Pod, container: str, *, previous: bool = False, recent: bool =
     return f"{pod_path(pod, 'log')}?{urlencode(query)}"
 
 
-def split(text: str) -> list[str]:
+def split_log_lines(text: str) -> list[str]:
     """Split log text into lines, dropping colours, stack frames and wordless lines.
 
     Long lines are cut.
@@ -76,35 +80,35 @@ def split(text: str) -> list[str]:
     ]
 
 
-def whole_words(line: str) -> str:
-    """Return a line of `split` without the name, address or port in which it was cut."""
+def drop_truncated_word(line: str) -> str:
+    """Return a line of `split_log_lines` without the name, address or port in which it was cut."""
     if len(line) <= _MAX_CHARACTERS:
         return line
     return re.sub(r"[\w.:-]+$", "", line)
 
 
-def alarms(lines: Sequence[str]) -> list[str]:
+def error_level_lines(lines: Sequence[str]) -> list[str]:
     """Return all log lines that the program itself marks as errors."""
     return [line for line in lines if _ALARM.search(line) and "favicon" not in line]
 
 
-def errors(lines: Sequence[str]) -> list[str]:
+def last_error_lines(lines: Sequence[str]) -> list[str]:
     """Return the last few distinct log lines that look like error messages."""
-    return [line for line in _distinct(lines) if _ERROR.search(_NO_ERROR.sub("", line))][
+    return [line for line in _deduplicate_lines(lines) if _ERROR.search(_NO_ERROR.sub("", line))][
         -_MAX_ERRORS:
     ]
 
 
-def telling(lines: Sequence[str]) -> tuple[str, ...]:
+def pick_informative_lines(lines: Sequence[str]) -> tuple[str, ...]:
     """Pick up to `MAX_LINES` log lines to show: the last errors, then the newest others."""
-    distinct, chosen = _distinct(lines), set(errors(lines))
+    distinct, chosen = _deduplicate_lines(lines), set(last_error_lines(lines))
     for line in reversed(distinct):
         if len(chosen) < MAX_LINES:
             chosen.add(line)
     return tuple(line for line in distinct if line in chosen)
 
 
-def _distinct(lines: Sequence[str]) -> list[str]:
+def _deduplicate_lines(lines: Sequence[str]) -> list[str]:
     """Deduplicate log lines, keeping the last of those that differ in digits or binary data."""
     last = {re.sub(r"\d+|\\x.*", "", line): index for index, line in enumerate(lines)}
     return [lines[index] for index in sorted(last.values())]

@@ -17,9 +17,9 @@ from wherry.api.errors import ForbiddenError
 from wherry.control.explanation import Fix, Ref, Write
 from wherry.explain import fix
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import references
+from wherry.explain.references import find_references
 
 _REFUSAL: Final = re.compile(
     r'system:serviceaccount:([\w.-]+):([\w.-]+)\\*" cannot ([a-z]+) resource \\*"([a-z][a-z0-9/-]*)\\*" in '
@@ -31,7 +31,7 @@ _POWERFUL: Final = re.compile(r"secrets|/|role|serviceaccounts|nodes|webhook|cer
 """Resources for which no command is offered: a pod could print the refusal to be granted them."""
 
 
-def refused_account(line: str, manifest: Manifest) -> tuple[str, Remedy] | None:
+def explain_rbac_denial(line: str, manifest: ContainerManifest) -> tuple[str, Remedy] | None:
     """Return the cause and the remedy if `line` says that the pod's account lacks a right."""
     reader, account = manifest.reader, manifest.spec.get("serviceAccountName") or "default"
     found = _REFUSAL.search(line)
@@ -43,26 +43,26 @@ def refused_account(line: str, manifest: Manifest) -> tuple[str, Remedy] | None:
     cause = f"serviceaccount/{account} may not {verb} {resource}"
     kinds = "a Role and a RoleBinding" if where else "a ClusterRole and a ClusterRoleBinding"
     helps = f'allow it with {kinds}: verbs [{verb}], resources [{resource}], apiGroups ["{group}"]'
-    bound = list(_subjects(where, wanted, reader))
+    bound = list(_bound_service_accounts(where, wanted, reader))
     own = [(ref, allows) for ref, subject, allows in bound if subject == (home, account)]
     if any(allows for _, allows in own):
         return None
     granting = [(ref, subject) for ref, subject, allows in bound if allows and not own]
-    if near := _meant_binding(granting, account, manifest):
+    if near := _explain_mismatched_binding(granting, account, manifest):
         return f"{cause}: {near[0]}", near[1]
     if own:
         cause += f": {', '.join(str(ref) for ref, _ in own[:3])} does not allow it"
     is_modest = verb in _READS and where == home and not _POWERFUL.search(resource)
     return cause, Remedy(
         helps,
-        _grant(Ref(k.SERVICE_ACCOUNT, account, home), resource, group, reader)
+        _grant_read_fix(Ref(k.SERVICE_ACCOUNT, account, home), resource, group, reader)
         if is_modest
         else None,
     )
 
 
-def _meant_binding(
-    granting: Sequence[tuple[Ref, tuple[str, str]]], account: str, manifest: Manifest
+def _explain_mismatched_binding(
+    granting: Sequence[tuple[Ref, tuple[str, str]]], account: str, manifest: ContainerManifest
 ) -> tuple[str, Remedy] | None:
     """Return how a binding that allows the request misses the pod's account, and the remedy.
 
@@ -79,7 +79,7 @@ def _meant_binding(
             if ref.kind.namespaced:
                 return how, Remedy(helps)
             with suppress(ForbiddenError):
-                if reader.json(k.SERVICE_ACCOUNT, name, space) is None:
+                if reader.get_json(k.SERVICE_ACCOUNT, name, space) is None:
                     return how, Remedy(
                         f"if it is meant for this workload, {helps}; that grants its role in the whole cluster"
                     )
@@ -87,18 +87,20 @@ def _meant_binding(
             caution = f"the pod then has all permissions of serviceaccount/{name}"
             return f"{ref} is for serviceaccount/{name}", Remedy(
                 f"set serviceAccountName to {name} in the pod's spec",
-                manifest.fix(serviceAccountName=name, caution=caution),
+                manifest.patch_fix(serviceAccountName=name, caution=caution),
             )
     return None
 
 
-def homes_of_readers(kind: k.Kind, reader: CachedReader) -> list[str]:
+def watcher_namespaces(kind: k.Kind, reader: CachedReader) -> list[str]:
     """Return the namespaces of the ServiceAccounts that may watch `kind` in the whole cluster."""
     wanted = {"verbs": "watch", "resources": kind.plural, "apiGroups": kind.group}
-    return sorted({home for _, (home, _), allows in _subjects("", wanted, reader) if allows})
+    return sorted(
+        {home for _, (home, _), allows in _bound_service_accounts("", wanted, reader) if allows}
+    )
 
 
-def _subjects(
+def _bound_service_accounts(
     namespace: str, wanted: Json, reader: CachedReader
 ) -> Iterator[tuple[Ref, tuple[str, str], bool]]:
     """Yield each binding that holds in `namespace`, a ServiceAccount of it, and whether it allows `wanted`."""
@@ -106,13 +108,15 @@ def _subjects(
         (k.ROLE_BINDING, k.CLUSTER_ROLE_BINDING) if namespace else (k.CLUSTER_ROLE_BINDING,)
     ):
         with suppress(ForbiddenError):
-            for raw in reader.raw(kind, namespace if kind.namespaced else ""):
+            for raw in reader.list_raw(kind, namespace if kind.namespaced else ""):
                 binding = msgspec.json.decode(raw)
                 ref, role = Ref(kind, binding["metadata"]["name"], namespace), binding["roleRef"]
-                accounts = [r for r in references(kind, binding) if r.kind == k.SERVICE_ACCOUNT]
+                accounts = [
+                    r for r in find_references(kind, binding) if r.kind == k.SERVICE_ACCOUNT
+                ]
                 if accounts and not ref.name.startswith(("system:", "wherry:")):
                     of = k.ROLE if role["kind"] == k.ROLE.kind else k.CLUSTER_ROLE
-                    rules = (reader.json(of, role["name"], namespace) or {}).get("rules", ())
+                    rules = (reader.get_json(of, role["name"], namespace) or {}).get("rules", ())
                     allows = any(
                         all({"*", value} & {*rule.get(key, ())} for key, value in wanted.items())
                         and "resourceNames" not in rule
@@ -121,7 +125,7 @@ def _subjects(
                     yield from ((ref, (each.namespace, each.name), allows) for each in accounts)
 
 
-def _grant(account: Ref, resource: str, group: str, reader: CachedReader) -> Fix | None:
+def _grant_read_fix(account: Ref, resource: str, group: str, reader: CachedReader) -> Fix | None:
     name, namespace = f"{account.name}-reads-{resource}", account.namespace
     head = {"apiVersion": k.ROLE.api_version, "metadata": {"name": name}}
     role = head | {
@@ -147,7 +151,7 @@ def _grant(account: Ref, resource: str, group: str, reader: CachedReader) -> Fix
         f"--role={name}",
         f"--serviceaccount={namespace}:{account.name}",
     )
-    return fix.make(
+    return fix.make_fix(
         reader,
         Write("create", Ref(k.ROLE, name, namespace), role, arguments=allowing),
         Write("create", Ref(k.ROLE_BINDING, name, namespace), binding, arguments=binding_it),

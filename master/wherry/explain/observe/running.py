@@ -23,18 +23,23 @@ from wherry.explain import fix
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.fix import Remedy
 from wherry.explain.observe import output, storage
-from wherry.explain.observe.calls import NETWORK_ERROR, blocked_call
-from wherry.explain.observe.clues import Clue, find_clue, odd_setting
-from wherry.explain.observe.last_change import is_consumed, is_edit
-from wherry.explain.observe.recorded import changes_of, describe, timeline, who
-from wherry.explain.owners import meta_of, owners
-from wherry.explain.pods.container import is_looping, unwrapped
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.observe.calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe.clues import Clue, find_clue, find_suspicious_setting
+from wherry.explain.observe.last_change import is_config_reference, modifies_fields
+from wherry.explain.observe.recorded import (
+    change_author,
+    changes_of,
+    describe_change,
+    namespace_changes,
+)
+from wherry.explain.owners import meta_of, owner_chain
+from wherry.explain.pods.container import is_crash_looping, strip_runtime_prefixes
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.pods.probe import Probe
-from wherry.explain.reader import CachedReader, Unknown
-from wherry.explain.references import references
+from wherry.explain.reader import CachedReader, UnavailableEvidence
+from wherry.explain.references import find_references
 from wherry.explain.traffic import policy_check
-from wherry.explain.traffic.service import backends
+from wherry.explain.traffic.service import ready_backends
 from wherry.explain.views import Pod
 from wherry.explain.workloads.workload import pods_of, replica_sets_of
 
@@ -49,54 +54,58 @@ _RELOAD_S: Final = 86_400.0
 again."""
 
 
-def _owners(ref: Ref, meta: ObjectMeta, reader: CachedReader) -> list[ObjectMeta]:
+def _pod_owners(ref: Ref, meta: ObjectMeta, reader: CachedReader) -> list[ObjectMeta]:
     if ref.kind == k.DEPLOYMENT:
         return [each.metadata for each in replica_sets_of(meta, reader)]
     return [meta]
 
 
-def _pods(ref: Ref, reader: CachedReader) -> list[Pod]:
+def _active_pods(ref: Ref, reader: CachedReader) -> list[Pod]:
     """Return the unfinished, undeleted pods of the workload or pod `ref`, oldest first."""
     if ref.kind == k.POD:
-        pods = list(filter(None, [reader.one(k.POD, Pod, ref.name, ref.namespace)]))
+        pods = list(filter(None, [reader.get_object(k.POD, Pod, ref.name, ref.namespace)]))
     else:
         meta = meta_of(ref, reader)
-        above = _owners(ref, meta, reader) if meta else []
+        above = _pod_owners(ref, meta, reader) if meta else []
         pods = [pod for owner in above for pod in pods_of(owner, reader)]
     living = (pod for pod in pods if not pod.finished and not pod.metadata.deleting)
     return sorted(living, key=lambda pod: pod.metadata.creation_timestamp or "")
 
 
 def watched_containers(ref: Ref, reader: CachedReader) -> Iterator[tuple[Pod, str]]:
-    """Yield the pod of a workload whose recent output `check` reads, with each container's name."""
-    for pod in [each for each in _pods(ref, reader) if each.ready][:1]:
+    """Yield the pod of a workload whose recent output `check_ready_workload` reads, with each container's name."""
+    for pod in [each for each in _active_pods(ref, reader) if each.ready][:1]:
         yield from ((pod, each.name) for each in pod.spec.containers[:_MAX_CONTAINERS])
 
 
-def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_ready_workload(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield hints on a ready pod or workload: warnings, logged errors, stale config, churn."""
-    if not reader.has_evidence:
+    if not reader.can_fetch_evidence:
         return
     meta = obj["metadata"]
     ref = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
-    pods = _pods(ref, reader)
+    pods = _active_pods(ref, reader)
     for pod in [each for each in pods if each.ready][:1]:
-        yield from _warned(pod, reader)
+        yield from _warning_event_hints(pod, reader)
         statuses = pod.status.container_statuses
         mistakes: list[Answer] = []
         with suppress(ForbiddenError):
-            mistakes += policy_check.of_pod(pod, reader)
-        if not any(is_looping(each, reader.now) for each in statuses):  # else its own answer tells
-            for each in list(_reported(pod, reader)) or _suspicious(pod, reader):
+            mistakes += policy_check.policy_hints_for_pod(pod, reader)
+        if not any(
+            is_crash_looping(each, reader.now) for each in statuses
+        ):  # else its own answer tells
+            for each in list(_logged_error_hints(pod, reader)) or _suspicious_spec_hints(
+                pod, reader
+            ):
                 yield _without_new_policy(each, mistakes)
         yield from mistakes
-        yield from _stale(ref, pod, reader)
-        if reader.may_ask("recent output"):
-            yield from storage.check(pod, reader)
-            yield from _throttled(pod, reader)
-    yield from _mixed_images(ref, pods)
+        yield from _stale_config_hints(ref, pod, reader)
+        if reader.may_request_evidence("recent output"):
+            yield from storage.check_volume_usage(pod, reader)
+            yield from _cpu_throttling_hints(pod, reader)
+    yield from _mixed_image_hints(ref, pods)
     if kind not in (k.POD, k.JOB):
-        yield from _replaced(ref, pods, reader)
+        yield from _pod_churn_hints(ref, pods, reader)
 
 
 def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
@@ -107,11 +116,13 @@ def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
     return hint
 
 
-def _warned(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _warning_event_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint if a ready pod keeps getting Warning Events, as for a probe that cannot run."""
     ready = (c.last_transition_time or "" for c in pod.status.conditions if c.type == "Ready")
     since = max(next(ready, ""), format_time(reader.now - _CHURN_S))
-    warnings = [e for e in reader.events(pod.metadata) if e.type == "Warning" and e.date > since]
+    warnings = [
+        e for e in reader.events_for(pod.metadata) if e.type == "Warning" and e.last_seen > since
+    ]
     # A missing pull secret is told by `missing.py`.
     warnings = [each for each in warnings if each.reason != "FailedToRetrieveImagePullSecret"]
     warnings = [each for each in warnings if "Violation" not in each.reason]  # a policy's audit
@@ -120,9 +131,11 @@ def _warned(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     last, remedy = warnings[-1], Remedy()
     if last.reason == "Unhealthy":
         container = last.involved_object.field_path.partition("{")[2].rstrip("}")
-        manifest = Manifest.of(pod.metadata, container or pod.spec.containers[0].name, reader)
-        remedy = Probe.of(last.message, manifest).remedy(last.message)
-    cause = f"is ready, but its node keeps warning: {unwrapped(last.message)}"
+        manifest = ContainerManifest.from_pod(
+            pod.metadata, container or pod.spec.containers[0].name, reader
+        )
+        remedy = Probe.from_event_message(last.message, manifest).remedy(last.message)
+    cause = f"is ready, but its node keeps warning: {strip_runtime_prefixes(last.message)}"
     yield Answer(
         Ref.of(k.POD, pod.metadata), HINT, "RepeatedWarning", cause, remedy.text, fix=remedy.fix
     )
@@ -131,24 +144,27 @@ def _warned(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 def logged_errors(pod: Pod, reader: CachedReader) -> Iterator[tuple[str, list[str]]]:
     """Yield each container that has logged an error in the last five minutes, with its lines."""
     for container in pod.spec.containers[:_MAX_CONTAINERS]:
-        lines = output.lines_of(pod, container.name, reader, recent=True)
-        if not isinstance(lines, Unknown) and output.errors(lines):
+        lines = output.read_log_lines(pod, container.name, reader, recent=True)
+        if not isinstance(lines, UnavailableEvidence) and output.last_error_lines(lines):
             yield container.name, lines
 
 
 def clue_for(pod: Pod, container: str, errors: Sequence[str], reader: CachedReader) -> Clue | None:
     """Return what the pod's spec or the network says about errors in a ready container's log."""
-    manifest = Manifest.of(pod.metadata, container, reader)
+    manifest = ContainerManifest.from_pod(pod.metadata, container, reader)
     clue = find_clue(errors, manifest)
     if (clue is None or clue.is_guess) and any(map(NETWORK_ERROR.search, errors)):
-        return blocked_call(pod, manifest, errors, reader) or clue
+        return find_blocked_call(pod, manifest, errors, reader) or clue
     return clue
 
 
-def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _logged_error_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint for an error in a ready pod's log, if it can be explained or keeps coming."""
     for name, lines in logged_errors(pod, reader):
-        errors, manifest = output.errors(lines), Manifest.of(pod.metadata, name, reader)
+        errors, manifest = (
+            output.last_error_lines(lines),
+            ContainerManifest.from_pod(pod.metadata, name, reader),
+        )
         clue = clue_for(pod, name, errors, reader)
         hint = Answer(manifest.pod, HINT, "ErrorInOutput", "", container=name, output=tuple(errors))
         if clue is not None:
@@ -156,8 +172,10 @@ def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             yield replace(hint, cause=cause, helps=clue.helps, fix=clue.fix)
             return
         # One that has logged much since then has got over them.
-        if len(alarms := output.alarms(lines)) >= _OFTEN and output.alarms(lines[-_LATELY:]):
-            clue = odd_setting(manifest)
+        if len(alarms := output.error_level_lines(lines)) >= _OFTEN and output.error_level_lines(
+            lines[-_LATELY:]
+        ):
+            clue = find_suspicious_setting(manifest)
             cause = f"is ready, but container {name} has logged {len(alarms)} errors within five minutes"
             if clue:
                 yield replace(
@@ -173,7 +191,7 @@ def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             return
 
 
-def _throttled(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _cpu_throttling_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint if a container uses all of its CPU limit."""
     limits = {
         c.name: str(c.resources.limits["cpu"])
@@ -182,7 +200,9 @@ def _throttled(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     }
     with suppress(StatusError):
         metrics = (
-            reader.json(_POD_METRICS, pod.metadata.name, pod.metadata.namespace) if limits else None
+            reader.get_json(_POD_METRICS, pod.metadata.name, pod.metadata.namespace)
+            if limits
+            else None
         )
         for each in (metrics or {}).get("containers", ()):
             limit = limits.get(each["name"], "")
@@ -202,25 +222,29 @@ def _throttled(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
                 )
 
 
-def behind(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def backend_workload_hints(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield the hints on the workloads behind a Service, an Ingress or a route."""
     meta = obj["metadata"]
-    names = {(r.name, r.namespace): None for r in references(kind, obj) if r.kind == k.SERVICE}
+    names = {(r.name, r.namespace): None for r in find_references(kind, obj) if r.kind == k.SERVICE}
     for name, namespace in [(meta["name"], meta["namespace"])] if kind == k.SERVICE else names:
         service = (
-            reader.one(k.SERVICE, Service, name, namespace)
-            if reader.may_ask("recent output")
+            reader.get_object(k.SERVICE, Service, name, namespace)
+            if reader.may_request_evidence("recent output")
             else None
         )
-        for _, pod, _ in islice(backends(service, reader) if service else (), 1):
-            top = [Ref.of(k.POD, pod.metadata), *owners(Ref.of(k.POD, pod.metadata), reader)][-1]
-            if top.kind in KINDS and (whole := reader.json(top.kind, top.name, top.namespace)):
+        for _, pod, _ in islice(ready_backends(service, reader) if service else (), 1):
+            top = [Ref.of(k.POD, pod.metadata), *owner_chain(Ref.of(k.POD, pod.metadata), reader)][
+                -1
+            ]
+            if top.kind in KINDS and (whole := reader.get_json(top.kind, top.name, top.namespace)):
                 yield from (
-                    each for each in check(top.kind, whole, reader) if each.about.kind == k.POD
+                    each
+                    for each in check_ready_workload(top.kind, whole, reader)
+                    if each.about.kind == k.POD
                 )
 
 
-def _mixed_images(ref: Ref, pods: Sequence[Pod]) -> Iterator[Answer]:
+def _mixed_image_hints(ref: Ref, pods: Sequence[Pod]) -> Iterator[Answer]:
     """Yield a hint if ready pods run different builds of one tag, as each node has cached it."""
     builds = defaultdict(set)
     for pod in (each for each in pods if each.ready):
@@ -232,14 +256,14 @@ def _mixed_images(ref: Ref, pods: Sequence[Pod]) -> Iterator[Answer]:
         yield Answer(ref, HINT, "MixedImages", cause, helps)
 
 
-def _suspicious(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _suspicious_spec_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint for a container's bad variable or unreachable host, from its spec alone."""
-    if not reader.may_ask("recent output"):  # following connections costs as much
+    if not reader.may_request_evidence("recent output"):  # following connections costs as much
         return
     for container in pod.spec.containers[:_MAX_CONTAINERS]:
-        manifest = Manifest.of(pod.metadata, container.name, reader)
-        odd = odd_setting(manifest)
-        if clue := odd or blocked_call(pod, manifest, (), reader):
+        manifest = ContainerManifest.from_pod(pod.metadata, container.name, reader)
+        odd = find_suspicious_setting(manifest)
+        if clue := odd or find_blocked_call(pod, manifest, (), reader):
             cause = f"is ready, but {clue.text}"
             if odd:
                 cause = (
@@ -256,26 +280,28 @@ def _suspicious(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             return
 
 
-def glance(answer: Answer, reader: CachedReader) -> Answer:
+def with_logged_errors(answer: Answer, reader: CachedReader) -> Answer:
     """Add recently logged errors to the answer for a healthy pod or workload.
 
     If no container has a readinessProbe, also note that being Ready says little.
     """
     if answer.about.kind not in KINDS or answer.reason not in ("Ready", "Running"):
         return answer
-    for pod in [each for each in _pods(answer.about, reader) if each.ready][:1]:
+    for pod in [each for each in _active_pods(answer.about, reader) if each.ready][:1]:
         for name, lines in logged_errors(pod, reader):
             cause = answer.cause + (
-                f", but container {name} has logged an error" if output.alarms(lines) else ""
+                f", but container {name} has logged an error"
+                if output.error_level_lines(lines)
+                else ""
             )
             answer = replace(
-                answer, cause=cause, container=name, output=tuple(output.errors(lines))
+                answer, cause=cause, container=name, output=tuple(output.last_error_lines(lines))
             )
             break
-        read = output.lines_of(pod, pod.spec.containers[0].name, reader, recent=True)
-        if isinstance(read, Unknown) and read.why:
+        read = output.read_log_lines(pod, pod.spec.containers[0].name, reader, recent=True)
+        if isinstance(read, UnavailableEvidence) and read.why:
             answer = replace(answer, unchecked=(*answer.unchecked, f"its output ({read.why})"))
-        containers = Manifest.of(pod.metadata, "", reader).spec.get("containers", ())
+        containers = ContainerManifest.from_pod(pod.metadata, "", reader).spec.get("containers", ())
         if answer.reason == "Ready" and not any("readinessProbe" in each for each in containers):
             answer = replace(
                 answer,
@@ -287,25 +313,25 @@ def glance(answer: Answer, reader: CachedReader) -> Answer:
     return answer
 
 
-def _stale(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _stale_config_hints(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint for each ConfigMap or Secret that changed after the pod's containers started."""
     running = (each.state.running for each in pod.status.container_statuses)
     began = min((parse_time(r.started_at) for r in running if r and r.started_at), default=None)
-    whole = reader.json(k.POD, pod.metadata.name, pod.metadata.namespace)
+    whole = reader.get_json(k.POD, pod.metadata.name, pod.metadata.namespace)
     if began is None or whole is None:
         return
-    for used, how in _read_once(whole).items():
-        source = reader.permitted(used.kind, Meta, used.name, used.namespace) and reader.json(
-            used.kind, used.name, used.namespace
-        )
-        if not source or written_at(source) <= began:
+    for used, how in _config_read_at_start(whole).items():
+        source = reader.get_if_permitted(
+            used.kind, Meta, used.name, used.namespace
+        ) and reader.get_json(used.kind, used.name, used.namespace)
+        if not source or last_write_time(source) <= began:
             continue
         since = began + 1 if how else max(began + 1, reader.now - _RELOAD_S)
         changes = changes_of(used, since, reader)
-        edits = [c for c in (changes if isinstance(changes, list) else ()) if _is_new_data(c)]
-        if edits and (how or not who(edits[-1]).startswith("system:")):
-            seen = describe(used, edits[-1], reader)
-        elif not reader.is_wherry and (at := written_at(source, "f:data")) > since:
+        edits = [c for c in (changes if isinstance(changes, list) else ()) if _is_data_change(c)]
+        if edits and (how or not change_author(edits[-1]).startswith("system:")):
+            seen = describe_change(used, edits[-1], reader)
+        elif not reader.is_wherry and (at := last_write_time(source, "f:data")) > since:
             seen = f"{used} was written at {format_time(at)}, according to its managedFields"
         else:
             continue
@@ -321,15 +347,17 @@ def _stale(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             f"started before {used} was changed: {effect}",
             f"restart {ref}" if restarts else "recreate the pod",
             evidence=(Evidence("change", seen, used),),
-            fix=fix.make(reader, Write("restart", ref)) if restarts else None,
+            fix=fix.make_fix(reader, Write("restart", ref)) if restarts else None,
         )
 
 
-def _is_new_data(change: Change) -> bool:
-    return (change.type == "ADDED" and not change.found) or is_edit(change, ("data", "binaryData"))
+def _is_data_change(change: Change) -> bool:
+    return (change.type == "ADDED" and not change.found) or modifies_fields(
+        change, ("data", "binaryData")
+    )
 
 
-def written_at(obj: Json, field: str = "") -> float:
+def last_write_time(obj: Json, field: str = "") -> float:
     """Return when an object was last written, except for its status; with `field`, by a manager of it."""
     meta = obj.get("metadata", {})
     entries = (e for e in meta.get("managedFields", ()) if not e.get("subresource"))
@@ -339,7 +367,7 @@ def written_at(obj: Json, field: str = "") -> float:
     )
 
 
-def _read_once(pod: Json) -> dict[Ref, str]:
+def _config_read_at_start(pod: Json) -> dict[Ref, str]:
     """Map each ConfigMap and Secret of `pod` to why an update does not reach the container.
 
     The reason is "" for an ordinary volume, whose files are updated.
@@ -351,7 +379,7 @@ def _read_once(pod: Json) -> dict[Ref, str]:
         for index, volume in enumerate(spec.get("volumes", ()))
         if any(mount["name"] == volume["name"] for mount in mounts)
     )
-    for each in (r for r in references(k.POD, pod) if is_consumed(r.kind, r.name)):
+    for each in (r for r in find_references(k.POD, pod) if is_config_reference(r.kind, r.name)):
         used = Ref(each.kind, each.name, each.namespace)
         if each.field.startswith("spec.containers"):
             found[used] = "variables keep their old values"
@@ -362,41 +390,44 @@ def _read_once(pod: Json) -> dict[Ref, str]:
     return found
 
 
-def _replaced(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
+def _pod_churn_hints(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint if a workload's pods are replaced often, which no restart count shows."""
-    since = reader.once("churn since", lambda: reader.now - _CHURN_S)
+    since = reader.memoize("churn since", lambda: reader.now - _CHURN_S)
     meta = meta_of(ref, reader)
     young = (parse_time(pod.metadata.creation_timestamp or "") > since for pod in pods[-1:])
     if meta is None or not any(young):
         return
-    changes = reader.once(
-        ("churn", ref.namespace), lambda: timeline(ref.namespace, since, reader.now, reader)
+    changes = reader.memoize(
+        ("churn", ref.namespace),
+        lambda: namespace_changes(ref.namespace, since, reader.now, reader),
     )
-    if isinstance(changes, Unknown):
+    if isinstance(changes, UnavailableEvidence):
         return
-    uids = {each.uid for each in _owners(ref, meta, reader)}
+    uids = {each.uid for each in _pod_owners(ref, meta, reader)}
     deleted = {
         c.uid: c
         for c in reversed(changes)
         if c.owner in uids and c.kind == "Pod" and _is_deletion(c)
     }
     edits = [
-        c for c in changes if c.uid == meta.uid and is_edit(c, ("spec.template", "spec.replicas"))
+        c
+        for c in changes
+        if c.uid == meta.uid and modifies_fields(c, ("spec.template", "spec.replicas"))
     ]
     if len(deleted) < _OFTEN:
         return
     counts = Counter(each for c in edits for each in c.fields if each.startswith("spec."))
     field = max(counts, key=counts.__getitem__, default="")
     same = [c for c in edits if field in c.fields]
-    if len(same) > _OFTEN and (field != "spec.replicas" or len(set(map(who, same))) > 1):
-        why = f"{field} was changed {len(same)} times, by {_users(same)}"
+    if len(same) > _OFTEN and (field != "spec.replicas" or len(set(map(change_author, same))) > 1):
+        why = f"{field} was changed {len(same)} times, by {_format_change_authors(same)}"
         helps = (
             "unless that was done by hand, make sure that only one tool sets that field, and only "
             "when it differs"
         )
     elif not edits and len(deleted) >= 2 * len(pods):
         why, helps = (
-            f"they were deleted by {_users(list(deleted.values()))}",
+            f"they were deleted by {_format_change_authors(list(deleted.values()))}",
             "stop what deletes or evicts them",
         )
         helps += f"; wherry history -n {ref.namespace} shows each change"
@@ -411,6 +442,6 @@ def _is_deletion(change: Change) -> bool:
     return change.type == "DELETED" or "metadata.deletionTimestamp" in change.fields
 
 
-def _users(changes: Sequence[Change]) -> str:
-    names = (who(c) + (f" ({c.manager})" if c.manager else "") for c in changes)
+def _format_change_authors(changes: Sequence[Change]) -> str:
+    names = (change_author(c) + (f" ({c.manager})" if c.manager else "") for c in changes)
     return " and ".join(name for name, _ in Counter(names).most_common(2))

@@ -14,7 +14,7 @@ from wherry.api.objects.pod_network import SOCKETS, Socket, Sockets
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, HINT, WAITING, State
 from wherry.explain.pods.container import STARTING_S
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 
 _MAX_SHOWN: Final = 6
@@ -22,7 +22,7 @@ _SIDECAR_PORTS: Final = range(15000, 15100)
 
 
 @dataclass(frozen=True, slots=True)
-class Deaf:
+class NotListening:
     """The finding that a pod does not listen on a port; `text` reads on after the pod's name."""
 
     state: State
@@ -47,37 +47,39 @@ def sockets_path(pod: Pod) -> str:
     return f"{pod_path(pod, 'portforward')}?{SOCKETS}=true"
 
 
-def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | Unknown:
-    """Fetch the sockets on which `pod` listens from its node agent, or return `Unknown`.
+def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | UnavailableEvidence:
+    """Fetch the sockets on which `pod` listens from its node agent, or return `UnavailableEvidence`.
 
     The user needs the permission to create `pods/portforward`.
     """
     path, node = sockets_path(pod), pod.spec.node_name
-    raw = reader.request("sockets", "POST", path, namespace=pod.metadata.namespace, node=node)
-    if isinstance(raw, Unknown):
+    raw = reader.request_evidence(
+        "sockets", "POST", path, namespace=pod.metadata.namespace, node=node
+    )
+    if isinstance(raw, UnavailableEvidence):
         return (
-            Unknown("its node does not report this")
+            UnavailableEvidence("its node does not report this")
             if "404" in raw.why or "Upgrade" in raw.why
             else raw
         )
     try:
         found = msgspec.json.decode(raw, type=Sockets).sockets
     except msgspec.DecodeError:
-        return Unknown("its node does not report this")
+        return UnavailableEvidence("its node does not report this")
     meshed = mesh.SIDECAR_LABEL in pod.metadata.labels
     return [each for each in found if not (meshed and each.port in _SIDECAR_PORTS)]
 
 
-def listed(sockets: Sequence[Socket]) -> str:
+def format_sockets(sockets: Sequence[Socket]) -> str:
     """Format a pod's sockets as a phrase such as `listens on 0.0.0.0:80/TCP`."""
     more = f" and {len(sockets) - _MAX_SHOWN} more" if len(sockets) > _MAX_SHOWN else ""
     shown = ", ".join(map(str, sockets[:_MAX_SHOWN]))
     return f"listens on {shown}{more}" if sockets else "listens on no port"
 
 
-def deafness(
+def explain_not_listening(
     pod: Pod, port: int, protocol: str, field: str, sockets: Sequence[Socket], reader: CachedReader
-) -> Deaf | None:
+) -> NotListening | None:
     """Explain why none of `sockets` accepts connections to the pod's IP on `port`.
 
     Return None if one does. `field` is the name of the field that gives the port, for the remedy.
@@ -88,15 +90,15 @@ def deafness(
     same = [each for each in same_port if each.protocol == protocol]
     if protocol == "SCTP" or any(each.address in taking for each in same):
         return None
-    state = _state(pod, reader)
+    state = _closed_port_severity(pod, reader)
     if same:
         where = "loopback" if ip_address(same[0].address).is_loopback else "another address"
         helps = f"configure the program to listen on 0.0.0.0 or ::, instead of {same[0].address}"
-        return Deaf(state, f"listens only on {where}, {same[0]}", helps)
+        return NotListening(state, f"listens only on {where}, {same[0]}", helps)
     if same_port:
         helps = f"set the port's protocol to {same_port[0].protocol}"
         text = f"listens on {same_port[0]}, and not for {protocol}"
-        return Deaf(state, text, helps, protocol=same_port[0].protocol)
+        return NotListening(state, text, helps, protocol=same_port[0].protocol)
     others = sorted({s.port for s in sockets if s.protocol == protocol and s.address in taking})
     helps = "check that the container's command starts a server on that port"
     if others:
@@ -106,21 +108,23 @@ def deafness(
         (p for p in pod.ports if p.container_port == port and p.protocol != protocol), None
     ):
         helps = f"the container declares {port}/{other.protocol}: set that protocol for {field}, and {helps}"
-    return Deaf(
+    return NotListening(
         state,
-        f"{listed(sockets)}, and not on {port}/{protocol}" if sockets else listed(()),
+        f"{format_sockets(sockets)}, and not on {port}/{protocol}"
+        if sockets
+        else format_sockets(()),
         helps,
         bool(sockets),
         others[0] if len(others) == 1 else 0,
     )
 
 
-def _state(pod: Pod, reader: CachedReader) -> State:
+def _closed_port_severity(pod: Pod, reader: CachedReader) -> State:
     """Return how severe a port without a listener is: `broken`, unless there is an excuse.
 
     It is a hint if the pod may use NAT (privileged or NET_ADMIN), and `waiting` just after a start.
     """
-    spec = (reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {}).get("spec", {})
+    spec = (reader.get_json(POD, pod.metadata.name, pod.metadata.namespace) or {}).get("spec", {})
     for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         security = container.get("securityContext", {})
         added = security.get("capabilities", {}).get("add", ())

@@ -12,8 +12,8 @@ from wherry.api.objects.pod_network import WRITTEN, Writes, Written
 from wherry.control.explanation import HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.observe.sockets import pod_path
-from wherry.explain.pods.manifest import Manifest, Mount
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.pods.manifest import ContainerManifest, MountedVolume
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 
 _MIN_BYTES: Final = 64 << 10
@@ -30,9 +30,11 @@ writable layer."""
 _LOST: Final = "this replaces the pod, and deletes what it has written to {}: copy that out first"
 
 
-def check(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def check_volume_usage(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint if a volume of `pod` is mounted nowhere, or a claim is not where it writes."""
-    manifests = [Manifest.of(pod.metadata, each.name, reader) for each in pod.spec.containers]
+    manifests = [
+        ContainerManifest.from_pod(pod.metadata, each.name, reader) for each in pod.spec.containers
+    ]
     spec = manifests[0].spec if manifests else {}
     containers = (*spec.get("containers", ()), *spec.get("initContainers", ()))
     used = {
@@ -41,7 +43,9 @@ def check(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
         for key in ("volumeMounts", "volumeDevices")
         for m in c.get(key, ())
     }
-    for volume in (Mount({}, each) for each in spec.get("volumes", ()) if each["name"] not in used):
+    for volume in (
+        MountedVolume({}, each) for each in spec.get("volumes", ()) if each["name"] not in used
+    ):
         if volume.type in ("persistentVolumeClaim", "configMap", "secret"):
             cause = f"is ready, but no container mounts its {volume.type} volume {volume.volume['name']}"
             helps = "add it to the container's volumeMounts"
@@ -52,19 +56,26 @@ def check(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             m for m in manifest.mounts if m.type == "persistentVolumeClaim" and not m.read_only
         ]
         if claims and (
-            found := _by_files(pod, manifest, claims, reader) or _by_image(manifest, claims)
+            found := _check_written_files(pod, manifest, claims, reader)
+            or _check_image_data_directory(manifest, claims)
         ):
             yield found
             return
 
 
-def _by_files(
-    pod: Pod, manifest: Manifest, claims: list[Mount], reader: CachedReader
+def _check_written_files(
+    pod: Pod, manifest: ContainerManifest, claims: list[MountedVolume], reader: CachedReader
 ) -> Answer | None:
     path, meta = f"{pod_path(pod, 'exec')}?{WRITTEN}=true", pod.metadata
-    raw = reader.request("files", "POST", path, namespace=meta.namespace, node=pod.spec.node_name)
+    raw = reader.request_evidence(
+        "files", "POST", path, namespace=meta.namespace, node=pod.spec.node_name
+    )
     try:
-        writes = Writes() if isinstance(raw, Unknown) else msgspec.json.decode(raw, type=Writes)
+        writes = (
+            Writes()
+            if isinstance(raw, UnavailableEvidence)
+            else msgspec.json.decode(raw, type=Writes)
+        )
     except msgspec.DecodeError:
         return None
     own = [each for each in writes.written if each.container == manifest.name]
@@ -80,12 +91,12 @@ def _by_files(
             size = sum(
                 each.bytes for each in own if f"{each.directory}/".startswith(f"{directory}/")
             )
-            seen = f"is empty, while container {manifest.name} has written {_size(size)} to {directory}"
+            seen = f"is empty, while container {manifest.name} has written {_format_bytes(size)} to {directory}"
             # A volume hides what the image has at its path, which may be the program itself.
             is_data = directory.rpartition("/")[2] == name or _DATA.search(
                 directory.rpartition("/")[2]
             )
-            return _misplaced(manifest, claim, seen, directory, movable=bool(is_data))
+            return _misplaced_data_hint(manifest, claim, seen, directory, movable=bool(is_data))
     return None
 
 
@@ -97,14 +108,16 @@ def _common_directory(first: Written, others: list[Written], name: str) -> str:
     return os.path.commonpath([w.directory for w in others if w.directory.split("/")[:3] == top])
 
 
-def _size(count: int) -> str:
+def _format_bytes(count: int) -> str:
     units = ((1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"))
     return next(
         (f"{count / size:.0f} {unit}" for size, unit in units if count >= size), f"{count} bytes"
     )
 
 
-def _by_image(manifest: Manifest, claims: list[Mount]) -> Answer | None:
+def _check_image_data_directory(
+    manifest: ContainerManifest, claims: list[MountedVolume]
+) -> Answer | None:
     image = re.fullmatch(
         r"(?:docker\.io/)?(?:library/)?(\w+)(?:[:@].*)?", manifest.container.get("image", "")
     )
@@ -120,11 +133,11 @@ def _by_image(manifest: Manifest, claims: list[Mount]) -> Answer | None:
     if any(f"{m.path}/".startswith(f"{directory}/") or m.path in directory for m in claims):
         return None
     seen = f"is not at {directory}, where its image keeps the data"
-    return _misplaced(manifest, claims[0], seen, directory, movable=False)
+    return _misplaced_data_hint(manifest, claims[0], seen, directory, movable=False)
 
 
-def _misplaced(
-    manifest: Manifest, claim: Mount, seen: str, directory: str, *, movable: bool
+def _misplaced_data_hint(
+    manifest: ContainerManifest, claim: MountedVolume, seen: str, directory: str, *, movable: bool
 ) -> Answer:
     cause = (
         f"may lose its data at the next restart: persistentvolumeclaim/{claim.source['claimName']} "
@@ -133,5 +146,5 @@ def _misplaced(
     helps = f"mount volume {claim.name} at {directory}, or configure the program to write to {claim.path}"
     old = {"mountPath": claim.mount["mountPath"], "$patch": "delete"}
     change = {"volumeMounts": [old, claim.mount | {"mountPath": directory}]}
-    found = manifest.fix(change, caution=_LOST.format(directory)) if movable else None
+    found = manifest.patch_fix(change, caution=_LOST.format(directory)) if movable else None
     return Answer(manifest.pod, HINT, "ClaimNotUsed", cause, helps, fix=found)

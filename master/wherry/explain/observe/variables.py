@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import CONFIG_MAP, SECRET, Kind
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.reader import CachedReader
 
 
@@ -44,13 +44,15 @@ def _is_base64_of_text(value: bytes) -> bool:
     return False
 
 
-def variables(manifest: Manifest, namespace: str, reader: CachedReader) -> Variables:
+def resolve_variables(
+    manifest: ContainerManifest, namespace: str, reader: CachedReader
+) -> Variables:
     """Resolve a container's `envFrom` and `env` into its variables, reading their sources."""
     found = Variables()
 
-    def data(kind: Kind, name: str) -> dict[str, str]:
+    def read_source_data(kind: Kind, name: str) -> dict[str, str]:
         try:
-            return dict((reader.json(kind, name, namespace) or {}).get("data") or {})
+            return dict((reader.get_json(kind, name, namespace) or {}).get("data") or {})
         except ForbiddenError:
             found.complete = False
             return {}
@@ -58,7 +60,7 @@ def variables(manifest: Manifest, namespace: str, reader: CachedReader) -> Varia
     for each in manifest.container.get("envFrom", ()):
         kind = SECRET if "secretRef" in each else CONFIG_MAP
         ref = each.get("secretRef") or each["configMapRef"]
-        for name, value in data(kind, ref["name"]).items():
+        for name, value in read_source_data(kind, ref["name"]).items():
             found.add(
                 kind, each.get("prefix", "") + name, value, f"key {name} of secret/{ref['name']}"
             )
@@ -66,7 +68,11 @@ def variables(manifest: Manifest, namespace: str, reader: CachedReader) -> Varia
         source = each.get("valueFrom", {})
         kind = SECRET if "secretKeyRef" in source else CONFIG_MAP
         ref = source.get("secretKeyRef") or source.get("configMapKeyRef")
-        value = data(kind, ref["name"]).get(ref["key"], "") if ref else each.get("value", "")
+        value = (
+            read_source_data(kind, ref["name"]).get(ref["key"], "")
+            if ref
+            else each.get("value", "")
+        )
         found.add(
             kind, each["name"], value, f"key {ref['key']} of secret/{ref['name']}" if ref else ""
         )

@@ -10,8 +10,8 @@ from wherry.api import mesh
 from wherry.api.objects.pod_network import CONNECT, Attempt
 from wherry.control.explanation import BROKEN, FINE, WAITING, Step
 from wherry.explain.observe.sockets import pod_path
-from wherry.explain.packet.ends import with_port
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.packet.ends import join_host_port
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 
 STAGE: Final = "connect"
@@ -25,7 +25,7 @@ _HELPS: Final = {
 }
 
 
-def attempt(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader) -> Step:
+def attempt_connection(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader) -> Step:
     """Connect from `pod` to `host`:`port`, and return the outcome as a step of the trace.
 
     The user needs the permission to exec in the pod. Only TCP can be tried.
@@ -37,13 +37,15 @@ def attempt(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader)
     if protocol != "TCP":
         return step
     path = f"{pod_path(pod, 'exec')}?{urlencode({CONNECT: host, 'port': port})}"
-    raw = reader.request("connection", "POST", path, namespace=pod.metadata.namespace, node=node)
-    if isinstance(raw, Unknown):
+    raw = reader.request_evidence(
+        "connection", "POST", path, namespace=pod.metadata.namespace, node=node
+    )
+    if isinstance(raw, UnavailableEvidence):
         return replace(
             step, text=f"not tried: {raw.why or 'Kubernetes cannot make a connection for it'}"
         )
     tried = msgspec.json.decode(raw, type=Attempt)
-    target = with_port(tried.address, port)
+    target = join_host_port(tried.address, port)
     if tried.outcome == "connected":
         if mesh.SIDECAR_LABEL in pod.metadata.labels:
             return replace(

@@ -12,7 +12,7 @@ from wherry.explain.views import Pod
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class ConnectionEnd:
     """One end of a traced connection: an IP address, and the pod that has it, if any."""
 
     address: str
@@ -32,30 +32,32 @@ class End:
         return f"pod/{self.pod.metadata.name}" if self.pod else self.address
 
 
-def with_port(address: str, port: int) -> str:
+def join_host_port(address: str, port: int) -> str:
     """Join an IP address and a port, as in `10.0.0.1:80` or `[fd00::1]:80`."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 def address_of(pod: Pod, like: str = "") -> str:
     """Return the pod's IP of the same family as `like`, else its first; "" if it has none."""
-    addresses = _addresses(pod)
+    addresses = _pod_ips(pod)
     same = (each for each in addresses if like and (":" in each) == (":" in like))
     return next(same, addresses[0] if addresses else "")
 
 
-def _addresses(pod: Pod) -> list[str]:
+def _pod_ips(pod: Pod) -> list[str]:
     return [] if pod.finished else [each.ip for each in pod.status.pod_ips]
 
 
-def end_at(address: str, port: int, namespaces: Iterable[str], reader: CachedReader) -> End:
+def find_connection_end(
+    address: str, port: int, namespaces: Iterable[str], reader: CachedReader
+) -> ConnectionEnd:
     """Return the connection end for `address`, with the pod in `namespaces` that has it.
 
     Pods with `hostNetwork` share the node's address, so they must also declare `port`.
     """
     for namespace in namespaces:
         with suppress(ForbiddenError):
-            for pod in reader.by(POD, Pod, namespace, _addresses).get(address, ()):
+            for pod in reader.index_by(POD, Pod, namespace, _pod_ips).get(address, ()):
                 if not pod.spec.host_network or port in (p.container_port for p in pod.ports):
-                    return End(address, pod)
-    return End(address)
+                    return ConnectionEnd(address, pod)
+    return ConnectionEnd(address)

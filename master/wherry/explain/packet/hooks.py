@@ -18,7 +18,7 @@ from wherry.control.explanation import Read
 from wherry.explain.reader import CachedReader
 
 
-def hooks(function: str) -> dict[str, Callable[..., Any]]:
+def load_addon_hooks(function: str) -> dict[str, Callable[..., Any]]:
     """Return the function named `function` from each add-on's `why.py`, by add-on name."""
     spec = find_spec("wherry.addons")
     roots = (spec.submodule_search_locations if spec else None) or ()
@@ -27,15 +27,17 @@ def hooks(function: str) -> dict[str, Callable[..., Any]]:
     return {name: getattr(m, function) for name, m in modules.items() if hasattr(m, function)}
 
 
-def read_for_hooks(reader: CachedReader) -> Read:
+def make_hook_reader(reader: CachedReader) -> Read:
     """Return the `read(kind, namespace)` function with which add-on hooks list objects."""
 
     def read(kind: Kind, namespace: str = "") -> Sequence[Json]:
         def decode() -> list[Json]:
-            return list(map(msgspec.json.decode, reader.raw(kind, namespace * kind.namespaced)))
+            return list(
+                map(msgspec.json.decode, reader.list_raw(kind, namespace * kind.namespaced))
+            )
 
         try:
-            return reader.once(("json", kind, namespace), decode)
+            return reader.memoize(("json", kind, namespace), decode)
         except NotFoundError:
             return ()
 

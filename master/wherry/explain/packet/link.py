@@ -19,7 +19,7 @@ from wherry.api.objects.cluster_link import CLUSTER_LINK, FIRST_PORT, LOCAL, OWN
 from wherry.api.objects.service import IMPORT_LABEL
 from wherry.control.explanation import BROKEN, WAITING, Ref, Step
 from wherry.explain.packet import overlay, policy
-from wherry.explain.packet.ends import End
+from wherry.explain.packet.ends import ConnectionEnd
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 from wherry.proxy.policy.isolation import EGRESS
@@ -30,14 +30,14 @@ _SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
 _TUNNELS: Final = "198.18.0.0/15"
 
 
-def _links(reader: CachedReader) -> Sequence[ClusterLink]:
+def _list_cluster_links(reader: CachedReader) -> Sequence[ClusterLink]:
     try:
-        return reader.all(CLUSTER_LINK, ClusterLink)
+        return reader.list_objects(CLUSTER_LINK, ClusterLink)
     except (ForbiddenError, NotFoundError):
         return ()
 
 
-def _why_down(link: ClusterLink) -> str:
+def _link_down_reason(link: ClusterLink) -> str:
     condition = find(link.status.conditions, "Connected")
     why = f": {condition.message}" if condition and condition.message else ""
     return f"clusterlink/{link.metadata.name} is not connected{why}"
@@ -46,20 +46,20 @@ def _why_down(link: ClusterLink) -> str:
 def why_not_imported(name: str, namespace: str, reader: CachedReader) -> tuple[str, str]:
     """Return (cause, remedy) for why the ServiceImport `namespace`/`name` does not exist."""
     with suppress(ForbiddenError):
-        if reader.one(CLUSTER_ROLE, Meta, OWNER) is None:
+        if reader.get_object(CLUSTER_ROLE, Meta, OWNER) is None:
             return "the add-on multicluster is off", "start the masters with --enable multicluster"
-    export = reader.permitted(_SERVICE_EXPORT, AnyObject, name, namespace)
+    export = reader.get_if_permitted(_SERVICE_EXPORT, AnyObject, name, namespace)
     for each in export.conditions if export else ():
         if each.type in ("Valid", "Ready") and each.status == "False":
             why = f"serviceexport/{name} is not {each.type.lower()}: {each.message or each.reason}"
             return why, f"kubectl describe -n {namespace} serviceexport/{name}"
-    links = _links(reader)
+    links = _list_cluster_links(reader)
     for link in links:
         if any(each.key[0] == f"{namespace}/{name}" for each in link.offers):
             why = f"{link.metadata.name} exports it, but this cluster has not imported it"
             return why, f"create the namespace {namespace} here, or look at its Events"
     for link in (each for each in links if not each.connected):
-        return _why_down(link), f"kubectl describe clusterlink/{link.metadata.name}"
+        return _link_down_reason(link), f"kubectl describe clusterlink/{link.metadata.name}"
     return (
         f"namespace {namespace} has no ServiceImport {name}",
         f"create a ServiceExport {name} next to the Service, here or in a linked cluster",
@@ -70,16 +70,16 @@ def why_no_endpoints(service: Service, reader: CachedReader) -> tuple[str, str]:
     """Return (cause, remedy) for why the Service behind a ServiceImport has no endpoints."""
     name, namespace = service.metadata.labels[IMPORT_LABEL], service.metadata.namespace
     about = f"serves serviceimport/{name}, for which no connected cluster has a ready pod"
-    for link in _links(reader):
+    for link in _list_cluster_links(reader):
         if not link.connected and any(e.key[0] == f"{namespace}/{name}" for e in link.offers):
             return (
-                f"{about}; {_why_down(link)}",
+                f"{about}; {_link_down_reason(link)}",
                 f"kubectl describe clusterlink/{link.metadata.name}",
             )
     return about, f"run wherry why -n {namespace} service/{name} in the clusters that export it"
 
 
-def is_peer(service: Service, end: End, reader: CachedReader) -> bool:
+def is_link_gateway(service: Service, end: ConnectionEnd, reader: CachedReader) -> bool:
     """Tell whether `end` is a gateway to a linked cluster, by the imported EndpointSlices.
 
     All slices of the namespace are searched, since a route may lead there from any Service.
@@ -88,28 +88,30 @@ def is_peer(service: Service, end: End, reader: CachedReader) -> bool:
         return any(
             one.metadata.labels.get(_SOURCE_CLUSTER, LOCAL) != LOCAL
             and any(end.address in each.addresses for each in one.endpoints)
-            for one in reader.all(ENDPOINT_SLICE, EndpointSlice, service.metadata.namespace)
+            for one in reader.list_objects(
+                ENDPOINT_SLICE, EndpointSlice, service.metadata.namespace
+            )
         )
     return False
 
 
-def cross(
-    client: End, address: str, port: int, protocol: str, reader: CachedReader
+def trace_cluster_link(
+    client: ConnectionEnd, address: str, port: int, protocol: str, reader: CachedReader
 ) -> Iterator[Step]:
     """Yield the trace steps from `client` to the linked cluster behind a gateway's `port`."""
     try:
-        yield from _cross(client, address, port, protocol, reader)
+        yield from _cluster_link_steps(client, address, port, protocol, reader)
     except (ForbiddenError, NotFoundError) as error:  # another implementation has no ClusterLinks
         text = f"{address} leads to a linked cluster; not checked: {error.message}"
         yield Step("link", WAITING, "Forbidden", text)
 
 
-def _cross(
-    client: End, address: str, port: int, protocol: str, reader: CachedReader
+def _cluster_link_steps(
+    client: ConnectionEnd, address: str, port: int, protocol: str, reader: CachedReader
 ) -> Iterator[Step]:
     ways = (
         (link, each)
-        for link in reader.all(CLUSTER_LINK, ClusterLink)
+        for link in reader.list_objects(CLUSTER_LINK, ClusterLink)
         for each in link.status.imports
         if (link.status.report.address, each.gateway_port) == (address, port)
     )
@@ -121,7 +123,9 @@ def _cross(
     ref, gateway = Ref.of(CLUSTER_LINK, link.metadata), link.status.gateway.node
     _, peer = link.spec.tunnel_addresses()
     seen, seen_port = (peer, imported.link_port) if client.node == gateway else (address, port)
-    egress = policy.check(EGRESS, client, End(seen), protocol, seen_port, reader)
+    egress = policy.check_network_policies(
+        EGRESS, client, ConnectionEnd(seen), protocol, seen_port, reader
+    )
     if egress.state == BROKEN:
         helps = (
             f"add an egress rule for the ports {FIRST_PORT} to 65535, with the ipBlocks {_TUNNELS} "
@@ -131,12 +135,17 @@ def _cross(
         return
     yield egress
     if client.node != gateway:
-        yield (carried := overlay.carry(client.node, gateway, address, reader))
+        yield (carried := overlay.trace_overlay_hop(client.node, gateway, address, reader))
         if carried.state == BROKEN:
             return
     if not link.connected:
         yield Step(
-            "link", BROKEN, "NotConnected", _why_down(link), f"kubectl describe {ref}", (ref,)
+            "link",
+            BROKEN,
+            "NotConnected",
+            _link_down_reason(link),
+            f"kubectl describe {ref}",
+            (ref,),
         )
         return
     text = (

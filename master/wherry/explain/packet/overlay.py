@@ -6,29 +6,31 @@ from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.families import IpNetwork
 from wherry.api.kinds import NETWORK_CONFIG, NODE, SUBNET_LEASE
 from wherry.control.explanation import BROKEN, FINE, Ref, State, Step
-from wherry.explain.pods.pod import silent_node
+from wherry.explain.pods.pod import describe_unavailable_node
 from wherry.explain.reader import CachedReader
 from wherry.overlay.devices import Underlay
-from wherry.overlay.lease import SubnetLease, parse_name
-from wherry.overlay.network import HOST_GW, Network, NetworkConfig, parse_network
-from wherry.overlay.peers import Peer, find_peers
+from wherry.overlay.lease import SubnetLease, parse_lease_name
+from wherry.overlay.network import HOST_GW, NetworkConfig, PodNetwork, parse_network
+from wherry.overlay.peers import OverlayPeer, find_peers
 
 
-def network_of(reader: CachedReader) -> Network | None:
+def read_network_config(reader: CachedReader) -> PodNetwork | None:
     """Return the overlay's pod network configuration; None if absent, invalid or forbidden."""
-    config = reader.permitted(NETWORK_CONFIG, NetworkConfig, "config")
+    config = reader.get_if_permitted(NETWORK_CONFIG, NetworkConfig, "config")
     try:
         return parse_network(config) if config else None
     except ConfigError:
         return None
 
 
-def _leases(node: str, version: int, reader: CachedReader) -> list[tuple[SubnetLease, IpNetwork]]:
+def _node_subnet_leases(
+    node: str, version: int, reader: CachedReader
+) -> list[tuple[SubnetLease, IpNetwork]]:
     return [
         (lease, subnet)
-        for lease in reader.all(SUBNET_LEASE, SubnetLease)
+        for lease in reader.list_objects(SUBNET_LEASE, SubnetLease)
         if lease.node == node
-        for subnet in parse_name(lease.metadata.name)
+        for subnet in parse_lease_name(lease.metadata.name)
         if subnet.version == version
     ]
 
@@ -38,83 +40,89 @@ def tunnel_address(node: str, like: str, reader: CachedReader) -> str:
 
     `like` selects the address family. Return "" if the node uses its ordinary address.
     """
-    network = network_of(reader)
+    network = read_network_config(reader)
     if network is None or network.backend.type == HOST_GW or network.backend.direct_routing:
         return ""
-    leases = _leases(node, ip_address(like).version, reader)
+    leases = _node_subnet_leases(node, ip_address(like).version, reader)
     return str(leases[0][1].network_address) if leases else ""
 
 
-def carry(source: str, target: str, address: str, reader: CachedReader) -> Step:
+def trace_overlay_hop(source: str, target: str, address: str, reader: CachedReader) -> Step:
     """Check the overlay route from node `source` to the pod IP `address` on node `target`.
 
     Return the result as a step of the connection's trace.
     """
 
-    def step(state: State, reason: str, text: str, helps: str = "") -> Step:
+    def overlay_step(state: State, reason: str, text: str, helps: str = "") -> Step:
         nodes = tuple(Ref(NODE, name) for name in dict.fromkeys((source, target)))
         return Step("overlay", state, reason, text, helps, nodes, node=target)
 
     if source == target:
-        return step(FINE, "SameNode", f"both pods are on node {source}")
-    if silent := silent_node(target, reader):
-        return step(BROKEN, "NodeNotReady", f"node {target} {silent}", f"start node {target} again")
+        return overlay_step(FINE, "SameNode", f"both pods are on node {source}")
+    if silent := describe_unavailable_node(target, reader):
+        return overlay_step(
+            BROKEN, "NodeNotReady", f"node {target} {silent}", f"start node {target} again"
+        )
     try:
-        leased = bool(reader.raw(SUBNET_LEASE))
+        leased = bool(reader.list_raw(SUBNET_LEASE))
     except NotFoundError:
         leased = False
-    network = network_of(reader)
+    network = read_network_config(reader)
     version = ip_address(address).version
     if network is None or not leased:
-        text = f"from node {source} to node {target}; not checked, because {reader.advice('no node runs the overlay', 'the CNI plugin decides')}"
-        return step(FINE, "NoOverlay", text)
+        text = f"from node {source} to node {target}; not checked, because {reader.choose_advice('no node runs the overlay', 'the CNI plugin decides')}"
+        return overlay_step(FINE, "NoOverlay", text)
     for node in (source, target):
-        if not _leases(node, version, reader):
-            return step(
+        if not _node_subnet_leases(node, version, reader):
+            return overlay_step(
                 BROKEN,
                 "NoSubnetLease",
                 f"node {node} has no SubnetLease",
                 f"check logs/overlay.log on {node}",
             )
     # The answer needs a route, too.
-    found = _route(source, target, address, network, reader)
-    back = _route(target, source, str(_leases(source, version, reader)[0][1][0]), network, reader)
+    found = _find_overlay_peer(source, target, address, network, reader)
+    back = _find_overlay_peer(
+        target, source, str(_node_subnet_leases(source, version, reader)[0][1][0]), network, reader
+    )
     if isinstance(found, str) or isinstance(back, str):
         helps = "compare kubectl get subnetleases with logs/overlay.log on both nodes"
-        return step(BROKEN, "NoRoute", found if isinstance(found, str) else str(back), helps)
+        return overlay_step(
+            BROKEN, "NoRoute", found if isinstance(found, str) else str(back), helps
+        )
     backend = network.backend
     how = f"{backend.type}, UDP port {found.port}" if found.port else "a direct route"
     if backend.direct_routing and backend.type != HOST_GW and not found.port:
         how += f" within one segment, else {backend.type}"
     text = f"node {source} sends {found.subnet} to node {target} at {found.public_ip} ({how})"
-    return step(FINE, "Routed", text)
+    return overlay_step(FINE, "Routed", text)
 
 
-def _route(
-    own: str, other: str, address: str, network: Network, reader: CachedReader
-) -> Peer | str:
+def _find_overlay_peer(
+    own: str, other: str, address: str, network: PodNetwork, reader: CachedReader
+) -> OverlayPeer | str:
     """Return node `own`'s overlay peer for `address` on node `other`, or why there is none."""
     to = ip_address(address)
     key = ("peers", own, to.version)
-    peers, refused = reader.once(key, lambda: _peers(own, to.version, network, reader))
+    peers, refused = reader.memoize(key, lambda: _overlay_peers(own, to.version, network, reader))
     outside = f"{address} is not in its subnet"
     why = next((why for why, node in refused.items() if node == other), outside)
     lacking = f"node {own} has no route to the pods of node {other}: {why}"
     return next((peer for peer in peers if peer.node == other and to in peer.subnet), lacking)
 
 
-def _peers(
-    node: str, version: int, network: Network, reader: CachedReader
-) -> tuple[list[Peer], dict[str, str]]:
-    lease, subnet = _leases(node, version, reader)[0]
+def _overlay_peers(
+    node: str, version: int, network: PodNetwork, reader: CachedReader
+) -> tuple[list[OverlayPeer], dict[str, str]]:
+    lease, subnet = _node_subnet_leases(node, version, reader)[0]
     pods = next((each for each in network.ranges if each.cidr.version == version), None)
     try:
         # No object tells the host's netmask, so all hosts count as one segment.
-        underlay = Underlay("", ip_interface(f"{lease.of_version(version)[0]}/0"), 0)
+        underlay = Underlay("", ip_interface(f"{lease.for_ip_version(version)[0]}/0"), 0)
     except ValueError:
         return [], {}
     if pods is None or underlay.address.version != version:
         return [], {}
     return find_peers(
-        reader.all(SUBNET_LEASE, SubnetLease), pods, subnet, underlay, network.backend
+        reader.list_objects(SUBNET_LEASE, SubnetLease), pods, subnet, underlay, network.backend
     )

@@ -7,9 +7,9 @@ from wherry.api import Json
 from wherry.api.errors import ConfigError
 from wherry.control.explanation import BROKEN, FINE
 from wherry.dns.address import parse_address
-from wherry.explain.answer import fix_json, plain, ref_json, sentence
+from wherry.explain.answer import as_sentence, fix_json, printable_line, ref_json
 from wherry.explain.packet.attempt import STAGE
-from wherry.explain.packet.path import Path
+from wherry.explain.packet.path import ConnectionTrace
 from wherry.explain.text import remedy_lines
 
 _TARGET = re.compile(
@@ -37,24 +37,24 @@ def parse_target(text: str) -> tuple[str, str, str]:
     return found["type"] or "", found["name"] or found["v6"], found["port"] or ""
 
 
-def format_path(path: Path, *, verbose: bool = False, flags: Sequence[str] = ()) -> str:
+def format_path(path: ConnectionTrace, *, verbose: bool = False, flags: Sequence[str] = ()) -> str:
     """Format a traced connection with a line per step; `verbose` adds the iptables rules."""
-    return "\n".join(_lines(path, flags, verbose=verbose)) + "\n"
+    return "\n".join(_trace_lines(path, flags, verbose=verbose)) + "\n"
 
 
-def _lines(path: Path, flags: Sequence[str], *, verbose: bool) -> Iterator[str]:
-    yield sentence(path.summary)
+def _trace_lines(path: ConnectionTrace, flags: Sequence[str], *, verbose: bool) -> Iterator[str]:
+    yield as_sentence(path.summary)
     divides = len({step.endpoint for step in path.steps} - {""}) > 1
     endpoint = ""
     for step in path.steps:
         if divides and step.stage == STAGE:
             yield "One of them:"
         if divides and step.endpoint not in ("", endpoint):
-            yield f"To {plain(step.endpoint)} ({step.share:.0%}):"
+            yield f"To {printable_line(step.endpoint)} ({step.share:.0%}):"
         endpoint = step.endpoint
         mark = {"fine": "ok", "waiting": "?", "broken": "FAILS"}[step.state]
-        yield f"  {mark:<5}  {plain(step.stage):<7}  {sentence(step.text)}"
-        yield from (f"{'':<18}{plain(rule)}" for rule in step.rules if verbose)
+        yield f"  {mark:<5}  {printable_line(step.stage):<7}  {as_sentence(step.text)}"
+        yield from (f"{'':<18}{printable_line(rule)}" for rule in step.rules if verbose)
     for helps, fix in {s.helps: s.fix for s in path.steps if s.helps and s.state != FINE}.items():
         yield from remedy_lines(helps, fix, flags)
     if not path.is_wherry:
@@ -63,7 +63,7 @@ def _lines(path: Path, flags: Sequence[str], *, verbose: bool) -> Iterator[str]:
         yield "These are the rules that the nodes would write; --connect tries a real connection."
 
 
-def path_json(path: Path, flags: Sequence[str] = ()) -> Json:
+def path_json(path: ConnectionTrace, flags: Sequence[str] = ()) -> Json:
     """Return a traced connection as the dict that `wherry why -o json` prints."""
     fields = ("stage", "state", "reason", "text", "helps", "node", "endpoint", "rules")
     steps = [

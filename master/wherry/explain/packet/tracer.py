@@ -32,7 +32,7 @@ class Packet:
 
 
 @dataclass(frozen=True, order=True)
-class Outcome:
+class PacketFate:
     """A traced packet's fate: `verdict` (accept, drop or reject), and its address after NAT."""
 
     verdict: str
@@ -42,7 +42,7 @@ class Outcome:
 
 
 @dataclass(frozen=True)
-class Way:
+class TraceBranch:
     """One branch of a packet's trace: the packet, its probability, and the rules matched.
 
     The branch has ended once `verdict` is set.
@@ -55,7 +55,7 @@ class Way:
     rules: tuple[str, ...] = ()
 
 
-class Tracer:
+class IptablesTracer:
     """Simulates iptables on a host, given its rule set and its `local` IP addresses."""
 
     def __init__(self, rules: RuleSet, local: frozenset[str]) -> None:
@@ -66,65 +66,69 @@ class Tracer:
         for jump in reversed(rules.jumps):
             self._chains[jump.chain].append(jump.rule)
 
-    def trace(self, packet: Packet) -> Mapping[Outcome, float]:
+    def trace(self, packet: Packet) -> Mapping[PacketFate, float]:
         """Return each possible fate of `packet` in the iptables rules, with its probability."""
-        outcomes: dict[Outcome, float] = defaultdict(float)
-        for way in self.ways(packet):
+        outcomes: dict[PacketFate, float] = defaultdict(float)
+        for way in self.trace_branches(packet):
             end = way.packet
-            outcome = Outcome(way.verdict or "accept", end.destination, end.port, way.masqueraded)
+            outcome = PacketFate(
+                way.verdict or "accept", end.destination, end.port, way.masqueraded
+            )
             outcomes[outcome] += way.chance
         if abs(sum(outcomes.values()) - 1) > 1e-6:
             raise AssertionError(f"the probabilities do not add up: {outcomes}")
         return dict(outcomes)
 
-    def ways(self, packet: Packet) -> Iterator[Way]:
+    def trace_branches(self, packet: Packet) -> Iterator[TraceBranch]:
         """Yield every path that `packet` can take through the nat and filter chains."""
         own = packet.source in self._local
         first = Chain("nat", "OUTPUT" if own else "PREROUTING")
-        for way in self._walk(first, Way(packet, 1.0)):
+        for way in self._walk_chain(first, TraceBranch(packet, 1.0)):
             local = way.packet.destination in self._local
             filters = [Chain("filter", "OUTPUT")] if own else []
             if local:
                 filters.append(Chain("filter", "INPUT"))
             elif not own:
                 filters.append(Chain("filter", "FORWARD"))
-            for passed in self._through(filters, replace(way, verdict="")):
+            for passed in self._traverse_chains(filters, replace(way, verdict="")):
                 if passed.verdict or local:
                     yield passed
                 else:
-                    yield from self._walk(Chain("nat", "POSTROUTING"), passed)
+                    yield from self._walk_chain(Chain("nat", "POSTROUTING"), passed)
 
-    def _through(self, chains: Sequence[Chain], way: Way) -> Iterator[Way]:
+    def _traverse_chains(self, chains: Sequence[Chain], way: TraceBranch) -> Iterator[TraceBranch]:
         if not chains:
             yield way
             return
-        for after in self._walk(chains[0], way):
+        for after in self._walk_chain(chains[0], way):
             if after.verdict in ("drop", "reject"):
                 yield after
             else:
-                yield from self._through(chains[1:], replace(after, verdict=""))
+                yield from self._traverse_chains(chains[1:], replace(after, verdict=""))
 
-    def _walk(self, chain: Chain, first: Way) -> Iterator[Way]:
+    def _walk_chain(self, chain: Chain, first: TraceBranch) -> Iterator[TraceBranch]:
         """Run the branch `first` through a chain; results without a verdict fell off its end."""
         going = [first]
         for text in self._chains[chain]:
             rule, ways, going = _parse(text), going, []
             for way in ways:
-                chance = rule.chance(way.packet, self._local)
+                chance = rule.match_probability(way.packet, self._local)
                 if chance < 1:
                     going.append(replace(way, chance=way.chance * (1 - chance)))
                 if chance == 0:
                     continue
                 rules = (*way.rules, f"-t {chain.table} -A {chain.name} {text}")
                 taken = replace(way, chance=way.chance * chance, rules=rules)
-                for after in self._act(rule, chain.table, taken):
+                for after in self._apply_target(rule, chain.table, taken):
                     if after.verdict or rule.target == "RETURN":
                         yield after
                     else:
                         going.append(after)
         yield from going
 
-    def _act(self, rule: "_Rule", table: str, way: Way) -> Iterator[Way]:
+    def _apply_target(
+        self, rule: "_IptablesRule", table: str, way: TraceBranch
+    ) -> Iterator[TraceBranch]:
         match rule.target:
             case "ACCEPT" | "DROP" | "REJECT":
                 yield replace(way, verdict=rule.target.lower())
@@ -143,10 +147,10 @@ class Tracer:
             case name:
                 if Chain(table, name) not in self._chains:
                     raise AssertionError(f"jump to missing chain {name}")
-                yield from self._walk(Chain(table, name), way)
+                yield from self._walk_chain(Chain(table, name), way)
 
 
-class _Rule:
+class _IptablesRule:
     """One parsed iptables rule: its match options, which of them are negated, and its target."""
 
     def __init__(self, text: str) -> None:
@@ -171,15 +175,17 @@ class _Rule:
                 self.negated.add(word)
             negate = False
 
-    def chance(self, packet: Packet, local: frozenset[str]) -> float:
+    def match_probability(self, packet: Packet, local: frozenset[str]) -> float:
         """Return the probability that the rule applies to the packet."""
         for option, value in self.options.items():
-            holds = self._holds(option, value, packet, local)
+            holds = self._option_matches(option, value, packet, local)
             if holds is not None and holds is (option in self.negated):
                 return 0.0
         return float(self.options.get("--probability", 1.0))
 
-    def _holds(self, option: str, value: str, packet: Packet, local: frozenset[str]) -> bool | None:
+    def _option_matches(
+        self, option: str, value: str, packet: Packet, local: frozenset[str]
+    ) -> bool | None:
         """Tell whether `packet` matches an iptables option; None if the option is no match test."""
         condition = _CONDITIONS.get(option)
         if option == "--rcheck":
@@ -187,10 +193,10 @@ class _Rule:
         return None if condition is None else condition(value, packet, local)
 
 
-_parse = lru_cache(1024)(_Rule)
+_parse = lru_cache(1024)(_IptablesRule)
 
 
-def _marked(value: str, packet: Packet, _local: frozenset[str]) -> bool:
+def _matches_mark(value: str, packet: Packet, _local: frozenset[str]) -> bool:
     wanted, _, mask = value.partition("/")
     return packet.mark & int(mask, 16) == int(wanted, 16)
 
@@ -202,6 +208,6 @@ _CONDITIONS: dict[str, Callable[[str, Packet, frozenset[str]], bool]] = {
     "--dport": lambda value, packet, _: packet.port == int(value),
     "--dst-type": lambda _value, packet, local: packet.destination in local,
     "--src-type": lambda _value, packet, local: packet.source in local,
-    "--mark": _marked,
+    "--mark": _matches_mark,
     "--ctstate": lambda value, _packet, _local: "NEW" in value.split(","),
 }

@@ -16,13 +16,13 @@ from wherry.api.kinds import NODE
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, State
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.events import most_telling, seen_at
-from wherry.explain.pods.login import refused_login
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.foreign.events import last_seen_time, sort_by_relevance
+from wherry.explain.pods.login import refused_login_remedy
+from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.pods.probe import Probe
-from wherry.explain.pods.start import start_remedy, too_little_memory
+from wherry.explain.pods.start import start_remedy, tiny_memory_limit_remedy
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import ContainerStatus, Event, Pod, Terminated
+from wherry.explain.views import ContainerStateTerminated, ContainerStatus, Event, Pod
 
 _BACKOFF: Final = re.compile(r"back-off (\S+) restarting")
 _WRAPPING: Final = re.compile(
@@ -74,7 +74,7 @@ _PROBED: Final = "node {} keeps probing it; the pod gets traffic once it is read
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class ContainerProblem:
     """What is wrong with one container: reason, cause, remedy and severity."""
 
     reason: str
@@ -89,17 +89,17 @@ class Trouble:
     fix: Fix | None = None
     """`probe`, `logs` and `fix` are those of `Answer`."""
 
-    def with_remedy(self, remedy: Remedy | None) -> "Trouble":
+    def with_remedy(self, remedy: Remedy | None) -> "ContainerProblem":
         """Return the trouble with `remedy`, unless that is empty."""
         return replace(self, helps=remedy.text, fix=remedy.fix) if remedy and remedy.text else self
 
 
-def unwrapped(message: str) -> str:
+def strip_runtime_prefixes(message: str) -> str:
     """Strip the generic prefixes that containerd and runc add to an error message."""
     return _RUNTIME_WRAPPING.sub("", message)
 
 
-def is_looping(status: ContainerStatus, now: float) -> bool:
+def is_crash_looping(status: ContainerStatus, now: float) -> bool:
     """Tell whether a container is crash-looping, with three or more restarts.
 
     It counts as recovered once it has run twice as long as its last run, and at least a minute.
@@ -114,7 +114,7 @@ def is_looping(status: ContainerStatus, now: float) -> bool:
     return ran_s < _LOOP_RUN_S and runs_s < max(2 * ran_s, _LOOP_LEAST_S)
 
 
-def has_restarted(status: ContainerStatus, now: float) -> bool:
+def has_notable_restarts(status: ContainerStatus, now: float) -> bool:
     """Tell whether a container's restarts are worth reporting.
 
     They are if it is crash-looping, or if within the last hour it was OOM-killed or restarted for
@@ -124,12 +124,12 @@ def has_restarted(status: ContainerStatus, now: float) -> bool:
     if last is None or not last.finished_at or last.reason == "Unknown":  # the node has restarted
         return False
     lately = now - parse_time(last.finished_at) < _LOOP_RUN_S
-    return is_looping(status, now) or (
+    return is_crash_looping(status, now) or (
         lately and (status.restart_count > 1 or last.reason == "OOMKilled")
     )
 
 
-class Container:
+class ContainerDiagnoser:
     """Diagnoses one container of a pod, from its status, its spec and the Events about it."""
 
     def __init__(
@@ -139,7 +139,7 @@ class Container:
         self._status = status
         self._now = reader.now
         self._node = pod.spec.node_name
-        self._manifest = Manifest.of(pod.metadata, status.name, reader)
+        self._manifest = ContainerManifest.from_pod(pod.metadata, status.name, reader)
         self._init = status in pod.status.init_container_statuses
         self._name = f"{'init ' if self._init else ''}container {status.name}"
         self._events = tuple(
@@ -153,130 +153,149 @@ class Container:
         """Tell whether this is a sidecar: an init container with `restartPolicy: Always`."""
         return self._manifest.container.get("restartPolicy") == "Always"
 
-    def trouble(self) -> Trouble | None:
+    def find_problem(self) -> ContainerProblem | None:
         """Return the container's problem, None if it has none."""
         status, state = self._status, self._status.state
         if state.waiting is not None:
-            return self._waiting(state.waiting.reason, state.waiting.message)
+            return self._explain_waiting(state.waiting.reason, state.waiting.message)
         if state.terminated is not None:
             again = self._manifest.spec.get("restartPolicy") == "Always" and not self._init
             if state.terminated.exit_code or (again and not self._pod.finished):
-                return self._end(state.terminated, "")
+                return self._explain_termination(state.terminated, "")
             return None
         if state.running is None:
             return None
         # A container that fails has this problem in each phase, also while it runs again.
         last, unready = status.last_state.terminated, not status.ready
-        if last and (is_looping(status, self._now) or (unready and self._runs_s < STARTING_S)):
-            ran_s = _seconds(last.started_at, last.finished_at)
-            found = self._end(last, f" after {ran_s:.0f} s ({_restarts(status)})")
+        if last and (
+            is_crash_looping(status, self._now) or (unready and self._uptime_s < STARTING_S)
+        ):
+            ran_s = _seconds_between(last.started_at, last.finished_at)
+            found = self._explain_termination(
+                last, f" after {ran_s:.0f} s ({_format_restarts(status)})"
+            )
             return found if status.restart_count > 1 else replace(found, state=WAITING)
-        if status.ready and last and has_restarted(status, self._now):
-            ago = f" at {last.finished_at} ({_restarts(status)})"
-            return replace(self._end(last, ago), state=HINT)
+        if status.ready and last and has_notable_restarts(status, self._now):
+            ago = f" at {last.finished_at} ({_format_restarts(status)})"
+            return replace(self._explain_termination(last, ago), state=HINT)
         if status.ready:
             return None
         if self._init and not self.is_sidecar:
-            cause = f"{self._name} is still running after {self._runs_s:.0f} s, and the others wait for it"
-            helps = f"see what it waits for: {self._logs()}" if self._runs_s > STARTING_S else ""
-            return Trouble("Initializing", cause, helps, "", WAITING, status.name)
-        return self._unready()
+            cause = f"{self._name} is still running after {self._uptime_s:.0f} s, and the others wait for it"
+            helps = (
+                f"see what it waits for: {self._logs_command()}"
+                if self._uptime_s > STARTING_S
+                else ""
+            )
+            return ContainerProblem("Initializing", cause, helps, "", WAITING, status.name)
+        return self._explain_unready()
 
     @property
-    def _runs_s(self) -> float:
+    def _uptime_s(self) -> float:
         running = self._status.state.running
         began = (running.started_at if running else None) or self._pod.status.start_time
         return self._now - parse_time(began) if began else float("inf")
 
-    def _unready(self) -> Trouble:
+    def _explain_unready(self) -> ContainerProblem:
         name, again = self._status.name, _PROBED.format(self._node)
-        said = _last(self._events, "Unhealthy", "Readiness probe")
+        said = _last_event_message(self._events, "Unhealthy", "Readiness probe")
         if not said or self._status.started is False:
-            said = _last(self._events, "Unhealthy", "Startup probe") or said
+            said = _last_event_message(self._events, "Unhealthy", "Startup probe") or said
         if not said:
             cause = f"{self._name} is running, and has not passed its probes yet"
-            if delay_s := Probe.of("Readiness", self._manifest).spec.get("initialDelaySeconds"):
+            if delay_s := Probe.from_event_message("Readiness", self._manifest).spec.get(
+                "initialDelaySeconds"
+            ):
                 cause += f"; readinessProbe.initialDelaySeconds is {delay_s}"
-            return Trouble("Starting", cause, "", again, WAITING, name)
-        probe = Probe.of(said, self._manifest)
-        patience_s = STARTING_S + probe.patience_s
+            return ContainerProblem("Starting", cause, "", again, WAITING, name)
+        probe = Probe.from_event_message(said, self._manifest)
+        patience_s = STARTING_S + probe.failure_window_s
         if "startupProbe" in self._manifest.container and self._status.restart_count == 0:
-            allowed_s = Probe.of("Startup", self._manifest).patience_s
+            allowed_s = Probe.from_event_message("Startup", self._manifest).failure_window_s
             patience_s += allowed_s
-            if probe.field == "startupProbe" and self._runs_s < allowed_s:
-                cause = f"{self._name} has used {self._runs_s:.0f} of the {allowed_s} s that its startupProbe allows: {unwrapped(said)}"
-                return Trouble("ProbeFailed", cause, "", again, WAITING, name, said)
-        state: State = WAITING if self._runs_s < patience_s else BROKEN
-        cause = f"{self._name} {_probe_failure(said)}"
-        return Trouble("ProbeFailed", cause, "", again, state, name, said).with_remedy(
+            if probe.field == "startupProbe" and self._uptime_s < allowed_s:
+                cause = f"{self._name} has used {self._uptime_s:.0f} of the {allowed_s} s that its startupProbe allows: {strip_runtime_prefixes(said)}"
+                return ContainerProblem("ProbeFailed", cause, "", again, WAITING, name, said)
+        state: State = WAITING if self._uptime_s < patience_s else BROKEN
+        cause = f"{self._name} {_format_probe_failure(said)}"
+        return ContainerProblem("ProbeFailed", cause, "", again, state, name, said).with_remedy(
             probe.remedy(said)
         )
 
-    def _waiting(self, reason: str, message: str) -> Trouble:
+    def _explain_waiting(self, reason: str, message: str) -> ContainerProblem:
         status, name, node = self._status, self._name, self._node
         match reason:
             case "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull":
-                found = _image(status, name, node, message, self._events, self._manifest.reader)
-                if login := refused_login(found.cause, self._manifest):
+                found = _explain_image_error(
+                    status, name, node, message, self._events, self._manifest.reader
+                )
+                if login := refused_login_remedy(found.cause, self._manifest):
                     found = replace(found, helps=login)
-                loaded = _loaded_image(self._manifest, node)
+                loaded = _preloaded_image_advice(self._manifest, node)
                 return replace(found, helps=f"{found.helps}; or {loaded}") if loaded else found
             case "CrashLoopBackOff":
-                last = status.last_state.terminated or Terminated()
-                found = self._end(last, f" each time it starts ({_restarts(status)})")
+                last = status.last_state.terminated or ContainerStateTerminated()
+                found = self._explain_termination(
+                    last, f" each time it starts ({_format_restarts(status)})"
+                )
                 pause = _BACKOFF.search(message)
                 again = f"node {node} restarts it"
                 return replace(
                     found, next=f"{again} {pause[1]} after its last exit" if pause else again
                 )
             case "CreateContainerConfigError":
-                found = Trouble(reason, f"{name} cannot be created: {message}", "", _again(node))
+                found = ContainerProblem(
+                    reason, f"{name} cannot be created: {message}", "", _node_retries_text(node)
+                )
                 return found.with_remedy(start_remedy(message, self._manifest, node))
             case "ContainerCreating" | "PodInitializing" | "":
-                return self._starting()
+                return self._explain_starting()
             case _:
-                found = Trouble(
-                    "CannotStart", f"{name} cannot start: {reason}: {unwrapped(message)}"
+                found = ContainerProblem(
+                    "CannotStart",
+                    f"{name} cannot start: {reason}: {strip_runtime_prefixes(message)}",
                 )
                 return found.with_remedy(start_remedy(f"{reason}: {message}", self._manifest, node))
 
-    def _starting(self) -> Trouble:
+    def _explain_starting(self) -> ContainerProblem:
         node, name = self._node, self._name
         # The node pulls images only after it has mounted the volumes and made the sandbox.
-        pulls = [seen_at(each) for each in self._events if each.reason == "Pulling"]
+        pulls = [last_seen_time(each) for each in self._events if each.reason == "Pulling"]
         failures = [each for each in self._events if each.reason in _BEFORE_START]
-        pulling = bool(pulls) and max(pulls) >= max(map(seen_at, failures), default=0.0)
+        pulling = bool(pulls) and max(pulls) >= max(map(last_seen_time, failures), default=0.0)
         if failures and not pulling:
-            return self._before_start(most_telling(failures)[0])
+            return self._explain_pre_start_failure(sort_by_relevance(failures)[0])
         doing = "its image is being pulled" if pulling else "it is being created"
-        return Trouble(
+        return ContainerProblem(
             "Starting",
             f"{name} is not running yet: {doing}",
             "",
             f"node {node} starts it",
             WAITING,
-        ).with_remedy(too_little_memory(self._manifest))
+        ).with_remedy(tiny_memory_limit_remedy(self._manifest))
 
-    def _before_start(self, event: Event) -> Trouble:
+    def _explain_pre_start_failure(self, event: Event) -> ContainerProblem:
         (what, usual), node = _BEFORE_START[event.reason], self._node
         known = start_remedy(event.message, self._manifest, node)
-        why = "a memory limit is too small" if too_little_memory(self._manifest) else what
+        why = "a memory limit is too small" if tiny_memory_limit_remedy(self._manifest) else what
         passing = not known.text or "Multi-Attach" in event.message
         if not known.text and "rpc error" in event.message and "Volume" in event.message:
             usual = "correct what the volume's CSI driver reports"
-        return Trouble(
+        return ContainerProblem(
             event.reason,
-            f"{self._name} cannot be created, because {why}: {unwrapped(event.message)}",
+            f"{self._name} cannot be created, because {why}: {strip_runtime_prefixes(event.message)}",
             usual.format(node=node),
-            _again(node),
-            WAITING if passing and self._runs_s < STARTING_S else BROKEN,
+            _node_retries_text(node),
+            WAITING if passing and self._uptime_s < STARTING_S else BROKEN,
         ).with_remedy(known)
 
-    def _end(self, end: Terminated, how_often: str) -> Trouble:
+    def _explain_termination(
+        self, end: ContainerStateTerminated, how_often: str
+    ) -> ContainerProblem:
         """Explain a container's termination by its reason and exit code."""
         manifest, limit = self._manifest, self._manifest.memory_limit
         ended = f"{self._name} exits with code {end.exit_code}{how_often}"
-        found = partial(Trouble, container=self._status.name)
+        found = partial(ContainerProblem, container=self._status.name)
         if end.reason == "OOMKilled":
             than = f"its memory limit of {limit}" if limit else "the node had available"
             helps = (
@@ -286,19 +305,21 @@ class Container:
                 than += " (the default of a LimitRange)"
                 helps = "set resources.limits.memory of the container, or raise the LimitRange's default"
             cause = f"{self._name} is OOMKilled for using more than {than}{how_often}"
-            return found("OOMKilled", cause, helps).with_remedy(too_little_memory(manifest))
+            return found("OOMKilled", cause, helps).with_remedy(tiny_memory_limit_remedy(manifest))
         if end.reason in _NEVER_RAN:
-            why = "a memory limit is too small: " if too_little_memory(manifest) else ""
-            cause = f"{self._name} cannot start: {why}{unwrapped(end.message)}"
-            return Trouble("CannotStart", cause).with_remedy(
+            why = "a memory limit is too small: " if tiny_memory_limit_remedy(manifest) else ""
+            cause = f"{self._name} cannot start: {why}{strip_runtime_prefixes(end.message)}"
+            return ContainerProblem("CannotStart", cause).with_remedy(
                 start_remedy(end.message, manifest, self._node)
             )
-        if said := self._fatal_probe(end):
-            cause = f"{self._name} is killed{how_often}, because it {_probe_failure(said)}"
+        if said := self._fatal_probe_message(end):
+            cause = f"{self._name} is killed{how_often}, because it {_format_probe_failure(said)}"
             return found("ProbeFailed", cause, probe=said).with_remedy(
-                Probe.of(said, manifest).remedy(said)
+                Probe.from_event_message(said, manifest).remedy(said)
             )
-        if end.exit_code in _STOPPED and (said := _last(self._events, "FailedPostStartHook")):
+        if end.exit_code in _STOPPED and (
+            said := _last_event_message(self._events, "FailedPostStartHook")
+        ):
             cause = f"{self._name} is killed{how_often}, because its hook fails: {said}"
             return found("ContainerExited", cause).with_remedy(
                 start_remedy(said, manifest, self._node)
@@ -311,7 +332,7 @@ class Container:
             return found("ContainerExited", ended, helps)
         if end.reason not in ("", "Error"):
             ended += f" ({end.reason})"
-        known, logs = _EXIT_HELPS.get(end.exit_code), self._logs()
+        known, logs = _EXIT_HELPS.get(end.exit_code), self._logs_command()
         helps = f"{known or 'check its output'}: {logs}"
         return found("ContainerExited", ended, helps, logs="" if known else logs)
 
@@ -321,20 +342,20 @@ class Container:
         pattern = rf"[ ,]memory(, [^ ;]+)* limit for {re.escape(self._name)}(;|$)"
         return re.search(pattern, noted) is not None
 
-    def _fatal_probe(self, end: Terminated) -> str:
+    def _fatal_probe_message(self, end: ContainerStateTerminated) -> str:
         """Return the message of the liveness or startup probe that got the container killed.
 
         Return "" if no probe caused the termination `end`.
         """
-        killed = _last(self._events, "Killing")
+        killed = _last_event_message(self._events, "Killing")
         for word in ("Liveness", "Startup"):
-            said = _last(self._events, "Unhealthy", f"{word} probe")
+            said = _last_event_message(self._events, "Unhealthy", f"{word} probe")
             blamed = f"failed {word.lower()} probe" in killed
             if said and (blamed or (word == "Liveness" and end.exit_code in _STOPPED)):
                 return said
         return ""
 
-    def _logs(self) -> str:
+    def _logs_command(self) -> str:
         meta, status = self._pod.metadata, self._status
         again = status.last_state.terminated is not None and status.state.terminated is None
         previous = " --previous" if again else ""
@@ -354,45 +375,47 @@ _BEFORE_START: Final = {
 """The reason of an Event, what it means, and the remedy if its message names no field."""
 
 
-def _probe_failure(message: str) -> str:
+def _format_probe_failure(message: str) -> str:
     """Turn the Event `Readiness probe failed: WHY` into `fails its readiness probe: WHY`."""
-    head, _, why = unwrapped(message).partition(":")
+    head, _, why = strip_runtime_prefixes(message).partition(":")
     return f"fails its {head.partition(' ')[0].lower()} probe:{why}".rstrip(": \n")
 
 
-def _restarts(status: ContainerStatus) -> str:
+def _format_restarts(status: ContainerStatus) -> str:
     return f"{status.restart_count} restart{'' if status.restart_count == 1 else 's'}"
 
 
-def _seconds(start: str | None, end: str | None) -> float:
+def _seconds_between(start: str | None, end: str | None) -> float:
     return parse_time(end) - parse_time(start) if start and end else 0.0
 
 
-def _image(
+def _explain_image_error(
     status: ContainerStatus,
     name: str,
     node: str,
     message: str,
     events: tuple[Event, ...],
     reader: CachedReader,
-) -> Trouble:
+) -> ContainerProblem:
     reason = status.state.waiting.reason if status.state.waiting is not None else ""
     if reason == "InvalidImageName":
-        return Trouble(
+        return ContainerProblem(
             reason, f"{name} has no valid image name: {status.image}", "correct the image's name"
         )
     if reason == "ErrImageNeverPull":
-        return Trouble(
+        return ContainerProblem(
             reason,
             f"{name} needs image {status.image}, which is not on node {node}",
             "load it there, or set imagePullPolicy to IfNotPresent",
         )
-    why = _WRAPPING.sub("", _last(events, "Failed", "Failed to pull image") or message)
+    why = _WRAPPING.sub(
+        "", _last_event_message(events, "Failed", "Failed to pull image") or message
+    )
     helps = next((text for pattern, text in _PULL_HELPS if re.search(pattern, why, re.I)), "")
     again = f"node {node} retries, with a back-off of up to 5 minutes"
     helps = helps or "check the image's name and tag, and whether the registry needs a login"
-    registries = reader.advice("registries.yaml", "the container runtime")
-    return Trouble(
+    registries = reader.choose_advice("registries.yaml", "the container runtime")
+    return ContainerProblem(
         "ErrImagePull",
         f"{name} cannot pull its image: {why}",
         helps.format(node=node, registries=registries),
@@ -400,23 +423,25 @@ def _image(
     )
 
 
-def _loaded_image(manifest: Manifest, node: str) -> str:
+def _preloaded_image_advice(manifest: ContainerManifest, node: str) -> str:
     """Return advice if the node has the image, perhaps with another prefix; otherwise ""."""
     wanted = str(manifest.container.get("image", "")).rpartition("/")[2]
     wanted += "" if ":" in wanted else ":latest"
     with suppress(ForbiddenError):
-        for image in (manifest.reader.json(NODE, node) or {}).get("status", {}).get("images") or ():
+        for image in (manifest.reader.get_json(NODE, node) or {}).get("status", {}).get(
+            "images"
+        ) or ():
             for name in image.get("names") or ():
                 if name.rpartition("/")[2] == wanted:
                     return f"use {name}, which node {node} has, with imagePullPolicy IfNotPresent"
     return ""
 
 
-def _again(node: str) -> str:
+def _node_retries_text(node: str) -> str:
     return f"node {node} retries by itself"
 
 
-def _last(events: tuple[Event, ...], reason: str, begins: str = "") -> str:
+def _last_event_message(events: tuple[Event, ...], reason: str, begins: str = "") -> str:
     """Return the newest message with this `reason` that starts with `begins`, or ""."""
     found = [e.message for e in events if e.reason == reason and e.message.startswith(begins)]
     return found[-1] if found else ""

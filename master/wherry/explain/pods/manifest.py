@@ -7,12 +7,12 @@ from wherry.api import Json
 from wherry.api.kinds import POD
 from wherry.api.objects import ObjectMeta
 from wherry.control.explanation import Fix, Ref
-from wherry.explain.fix import in_template
+from wherry.explain.fix import pod_template_fix
 from wherry.explain.reader import CachedReader
 
 
 @dataclass(frozen=True, slots=True)
-class Mount:
+class MountedVolume:
     """A volumeMount with its volume."""
 
     mount: Json
@@ -53,7 +53,7 @@ class Mount:
 
 
 @dataclass(frozen=True, slots=True)
-class Manifest:
+class ContainerManifest:
     """A pod's spec, and one of its containers; both are empty if the pod has gone."""
 
     spec: Json
@@ -62,35 +62,37 @@ class Manifest:
     reader: CachedReader
 
     @classmethod
-    def of(cls, pod: ObjectMeta, container: str, reader: CachedReader) -> Self:
+    def from_pod(cls, pod: ObjectMeta, container: str, reader: CachedReader) -> Self:
         """Read `pod`'s spec, and pick the container or init container named `container`."""
-        spec = (reader.json(POD, pod.name, pod.namespace) or {}).get("spec", {})
+        spec = (reader.get_json(POD, pod.name, pod.namespace) or {}).get("spec", {})
         every = (*spec.get("initContainers", ()), *spec.get("containers", ()))
         own: Json = next((each for each in every if each.get("name") == container), {})
         return cls(spec, own, Ref.of(POD, pod), reader)
 
-    def fix(self, container: Json | None = None, *, caution: str = "", **spec: Any) -> Fix | None:
+    def patch_fix(
+        self, container: Json | None = None, *, caution: str = "", **spec: Any
+    ) -> Fix | None:
         """Return the fix that patches this container and the pod's `spec` in the pod's workload.
 
         There is none for a container that the workload lacks, such as an injected sidecar.
         """
 
-        def change(template: Json) -> Json:
+        def build_patch(template: Json) -> Json:
             for key in ("containers", "initContainers") if container else ():
                 if any(each["name"] == self.name for each in template.get(key, ())):
                     return spec | {key: [{"name": self.name, **(container or {})}]}
             return {} if container else spec
 
-        return in_template(self.pod, change, self.reader, caution)
+        return pod_template_fix(self.pod, build_patch, self.reader, caution)
 
-    def set_mode(self, mount: Mount, mode: int) -> Fix | None:
+    def default_mode_fix(self, mount: MountedVolume, mode: int) -> Fix | None:
         """Return the fix that sets `defaultMode` of a ConfigMap's or Secret's volume."""
         caution = (
             "every user in the pod can then read the Secret's files"
             if mount.type != "configMap"
             else ""
         )
-        return self.fix(
+        return self.patch_fix(
             volumes=[{"name": mount.name, mount.type: {"defaultMode": mode}}], caution=caution
         )
 
@@ -110,23 +112,23 @@ class Manifest:
         return [*self.container.get("command", ()), *self.container.get("args", ())]
 
     @property
-    def mounts(self) -> list[Mount]:
+    def mounts(self) -> list[MountedVolume]:
         """Return the container's mounts."""
         volumes = {each["name"]: each for each in self.spec.get("volumes", ())}
         mounts = self.container.get("volumeMounts", ())
-        return [Mount(each, volumes.get(each["name"], {})) for each in mounts]
+        return [MountedVolume(each, volumes.get(each["name"], {})) for each in mounts]
 
-    def mount_at(self, path: str) -> Mount | None:
+    def mount_at(self, path: str) -> MountedVolume | None:
         """Return the innermost volume mount that contains the file `path`, or None."""
         holding = (each for each in self.mounts if f"{path}/".startswith(f"{each.path}/"))
         return max(holding, key=lambda each: len(each.path), default=None)
 
-    def security(self, field: str) -> object:
+    def security_context_field(self, field: str) -> object:
         """Return a field of the container's securityContext, or else of the pod's."""
         own = self.container.get("securityContext", {})
         return own.get(field, self.spec.get("securityContext", {}).get(field))
 
-    def port(self, port: int | str) -> int:
+    def resolve_port(self, port: int | str) -> int:
         """Return the number of a port that may be given by name; 0 if there is none."""
         named = (
             p["containerPort"] for p in self.container.get("ports", ()) if p.get("name") == port

@@ -27,21 +27,21 @@ from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, WAITING, Fix, Ref, Write
 from wherry.explain import fix, leader
-from wherry.explain.answer import Answer, Table
+from wherry.explain.answer import Answer, DetailTable
 from wherry.explain.cluster.node import explain_node
 from wherry.explain.fix import Remedy
-from wherry.explain.owners import owners
-from wherry.explain.pods.profile import Responsible, responsible
+from wherry.explain.owners import owner_chain
+from wherry.explain.pods.profile import ResponsibleScheduler, find_responsible_scheduler
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
-from wherry.explain.workloads.strategy import let_old_pod_go
+from wherry.explain.workloads.strategy import max_unavailable_remedy
 from wherry.scheduler import views
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.devices.allocator import NO_DEVICES
-from wherry.scheduler.explain.obstacle import ELSEWHERE, Obstacle, obstacles
-from wherry.scheduler.explain.proposal import Proposal, has_room, propose
-from wherry.scheduler.explain.verdicts import Verdict, explain
+from wherry.scheduler.explain.obstacle import ELSEWHERE, Obstacle, find_obstacles
+from wherry.scheduler.explain.proposal import Proposal, has_room_for_replicas, propose_changes
+from wherry.scheduler.explain.verdicts import NodeVerdict, node_verdicts
 from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.queue import LONGEST_PARKED_S, MAX_BACKOFF_S
@@ -58,7 +58,7 @@ MAX_REASONS: Final = 3
 """The most reasons for an unschedulable pod that are shown without `-v`."""
 
 
-def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
+def explain_unscheduled_pod(pod: Pod, reader: CachedReader) -> Answer:
     """Explain why a pending pod has not been scheduled to a node."""
     about, spec = Ref.of(POD, pod.metadata), pod.spec
     if spec.scheduling_gates:
@@ -70,13 +70,13 @@ def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
             f"is not scheduled until its scheduling gates are removed: {gates}",
             "find out which controller set them in spec.schedulingGates; it removes them too",
         )
-    who = responsible(spec.scheduler_name, reader)
-    if who is None and _said(pod):
+    who = find_responsible_scheduler(spec.scheduler_name, reader)
+    if who is None and _unscheduled_message(pod):
         return Answer(
             about,
             BROKEN,
             "Unschedulable",
-            f"is Pending. Its scheduler, {spec.scheduler_name}, says: {_said(pod)}",
+            f"is Pending. Its scheduler, {spec.scheduler_name}, says: {_unscheduled_message(pod)}",
         )
     if who is None:
         return Answer(
@@ -85,51 +85,57 @@ def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
             "SchedulerNotFound",
             f"is Pending: no scheduler named {spec.scheduler_name} has picked it up",
             f"start that scheduler, or set schedulerName to {DEFAULT_PROFILE.name}",
-            fix=fix.in_template(about, lambda _: {"schedulerName": DEFAULT_PROFILE.name}, reader),
+            fix=fix.pod_template_fix(
+                about, lambda _: {"schedulerName": DEFAULT_PROFILE.name}, reader
+            ),
         )
     try:
-        info, cache = _read(pod, reader)
+        info, cache = _read_scheduler_state(pod, reader)
     except ForbiddenError as error:
         return _answer_from_scheduler(pod, error, reader)
-    return _among_nodes(pod, info, cache, who, reader)
+    return _explain_by_filtering(pod, info, cache, who, reader)
 
 
-def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
+def _read_scheduler_state(pod: Pod, reader: CachedReader) -> tuple[PodInfo, SchedulerCache]:
     """Return the pod's `PodInfo`, and a scheduler cache of the cluster without that pod."""
     spec = replace(pod.spec, node_name="")
     status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
-    info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
+    info = PodInfo.from_pod(views.Pod(metadata=pod.metadata, spec=spec, status=status))
     # Pods that wait share one cache: with 10,000 pods it takes most of a second to fill.
     without = pod.metadata.uid if pod.spec.node_name or pod.status.nominated_node_name else ""
     priority = pod.spec.priority or 0
-    cache = reader.once(("scheduler", without, priority), lambda: _cache(without, priority, reader))
+    cache = reader.memoize(
+        ("scheduler", without, priority), lambda: _build_scheduler_cache(without, priority, reader)
+    )
     if info.claims or spec.resource_claims:
-        reader.once(("claimable", without, priority), lambda: _add_claimable(cache, reader))
-    for service in reader.all(SERVICE, Service, pod.metadata.namespace):
+        reader.memoize(
+            ("claimable", without, priority), lambda: _cache_claimable_objects(cache, reader)
+        )
+    for service in reader.list_objects(SERVICE, Service, pod.metadata.namespace):
         cache.set_service(service)
     return info, cache
 
 
-def _cache(without: str, priority: int, reader: CachedReader) -> Cache:
-    cache = Cache()
-    for node in reader.all(NODE, views.Node):
+def _build_scheduler_cache(without: str, priority: int, reader: CachedReader) -> SchedulerCache:
+    cache = SchedulerCache()
+    for node in reader.list_objects(NODE, views.Node):
         cache.set_node(node)
-    for each in reader.all(NAMESPACE, views.Object):
+    for each in reader.list_objects(NAMESPACE, views.MetadataOnlyObject):
         cache.set_namespace(each.metadata.name, each.metadata.labels)
-    for other in reader.all(POD, views.Pod):
+    for other in reader.list_objects(POD, views.Pod):
         if not (without and other.metadata.uid == without) and not other.finished:
             # Pods that wait for the end of their victims count for those that matter no more.
             kept = other.status.nominated_node_name
             kept = kept if (other.spec.priority or 0) >= priority else ""
             if other.spec.node_name or kept:
-                cache.set_pod(PodInfo.of(other), other.spec.node_name or kept)
+                cache.set_pod(PodInfo.from_pod(other), other.spec.node_name or kept)
     return cache
 
 
-def _add_claimable(cache: Cache, reader: CachedReader) -> None:
+def _cache_claimable_objects(cache: SchedulerCache, reader: CachedReader) -> None:
     for kind, objects in cache.claimable.caches.items():
         with suppress(NotFoundError):  # an older Kubernetes
-            for obj in reader.all(kind, objects.view):
+            for obj in reader.list_objects(kind, objects.view):
                 objects.set(obj.metadata.key, obj)
 
 
@@ -137,9 +143,9 @@ def _answer_from_scheduler(pod: Pod, error: ForbiddenError, reader: CachedReader
     """Explain a pending pod by its PodScheduled message, if listing nodes or pods is denied."""
     return Answer(
         Ref.of(POD, pod.metadata),
-        BROKEN if _said(pod) and _age_s(pod, reader) > _PATIENCE_S else WAITING,
-        "Unschedulable" if _said(pod) else "Scheduling",
-        f"is Pending: {_said(pod) or 'the scheduler has not said why'}",
+        BROKEN if _unscheduled_message(pod) and _age_s(pod, reader) > _PATIENCE_S else WAITING,
+        "Unschedulable" if _unscheduled_message(pod) else "Scheduling",
+        f"is Pending: {_unscheduled_message(pod) or 'the scheduler has not said why'}",
         f"ask somebody who may list nodes and pods for more ({error.message})",
     )
 
@@ -148,35 +154,46 @@ def _age_s(pod: Pod, reader: CachedReader) -> float:
     return reader.now - parse_time(pod.metadata.creation_timestamp or "1970-01-01T00:00:00Z")
 
 
-def _said(pod: Pod) -> str:
+def _unscheduled_message(pod: Pod) -> str:
     """Return the message of the pod's `PodScheduled=False` condition, or ""."""
     found = (c for c in pod.status.conditions if c.type == "PodScheduled" and c.status == "False")
     return next((condition.message for condition in found), "")
 
 
-def _among_nodes(
-    pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
+def _explain_by_filtering(
+    pod: Pod, info: PodInfo, cache: SchedulerCache, who: ResponsibleScheduler, reader: CachedReader
 ) -> Answer:
     about, total = Ref.of(POD, pod.metadata), len(cache.nodes)
     if not total:
-        helps = reader.advice("add a node: 'wherry docs machines' shows how", "add a node")
+        helps = reader.choose_advice("add a node: 'wherry docs machines' shows how", "add a node")
         return Answer(about, BROKEN, "NoNodes", "is Pending: the cluster has no nodes", helps)
-    verdicts = explain(info, cache, who.profile)
-    found = _obstacles(verdicts, info, cache)
+    verdicts = node_verdicts(info, cache, who.profile)
+    found = _obstacles_by_node(verdicts, info, cache)
     if verdicts[0].fits:
-        answer = _fitting(pod, verdicts[0].node, _provisioning(info, cache), who, reader)
+        answer = _explain_fitting_pod(
+            pod, verdicts[0].node, _provisioning_pvc_name(info, cache), who, reader
+        )
     elif kept := pod.status.nominated_node_name:
         cause = f"waits until node {kept} has room: the scheduler evicts lower-priority pods there"
-        soon = leader.absent(who.lease, reader) or "the pod runs there when they have terminated"
+        soon = (
+            leader.missing_leader_message(who.lease, reader)
+            or "the pod runs there when they have terminated"
+        )
         answer = Answer(about, WAITING, "Preempting", cause, "", soon)
     else:
-        answer = _unschedulable(pod, info, cache, who, found, reader)
-    return dataclasses.replace(answer, details=(*_tables(verdicts, found), *answer.details))
+        answer = _explain_unschedulable(pod, info, cache, who, found, reader)
+    return dataclasses.replace(answer, details=(*_verdict_tables(verdicts, found), *answer.details))
 
 
-def _fitting(pod: Pod, node: str, claim: str, who: Responsible, reader: CachedReader) -> Answer:
+def _explain_fitting_pod(
+    pod: Pod, node: str, claim: str, who: ResponsibleScheduler, reader: CachedReader
+) -> Answer:
     """Explain a pending pod that fits on `node`; `claim` is one that still waits for its volume."""
-    about, said, absent = Ref.of(POD, pod.metadata), _said(pod), leader.absent(who.lease, reader)
+    about, said, absent = (
+        Ref.of(POD, pod.metadata),
+        _unscheduled_message(pod),
+        leader.missing_leader_message(who.lease, reader),
+    )
     if claim:
         helps = f"check the provisioner of persistentvolumeclaim/{claim}"
         cause = f"waits until its PVC {claim} has a volume for node {node}"
@@ -191,35 +208,40 @@ def _fitting(pod: Pod, node: str, claim: str, who: Responsible, reader: CachedRe
         lease = Ref(LEASE, who.lease, "kube-system")
         return Answer(about, BROKEN, "NoLeader", cause, "", absent, culprit=lease)
     soon = f"the scheduler tries it again within {MAX_BACKOFF_S:g} s"
-    if not leader.is_known(who.lease, reader):
+    if not leader.can_read_lease(who.lease, reader):
         soon = (
             "the scheduler tries it again if it runs, which is not known: its Lease cannot be read"
         )
     return Answer(about, WAITING, "Scheduling", cause, "", soon)
 
 
-def _unschedulable(
+def _explain_unschedulable(
     pod: Pod,
     info: PodInfo,
-    cache: Cache,
-    who: Responsible,
+    cache: SchedulerCache,
+    who: ResponsibleScheduler,
     found: Mapping[str, Sequence[Obstacle]],
     reader: CachedReader,
 ) -> Answer:
     """Explain a pod that fits on no node, with the smallest change that would help."""
-    count = _pending_twins(pod, reader)
+    count = _count_pending_replicas(pod, reader)
     proposals = [
-        _shared(each, count) for each in propose(info, cache, who.profile, _selected(found))
+        _split_among_replicas(each, count)
+        for each in propose_changes(info, cache, who.profile, _keep_selected_nodes(found))
     ]
-    enough = (p for p in proposals if count == 1 or has_room(p, info, cache, who.profile, count))
-    cause = f"is Pending, because {summary(found)}"
-    remedy = _remedy(
-        proposals, enough if count <= _MAX_TWINS else (), _selected(found), pod, reader
+    enough = (
+        p
+        for p in proposals
+        if count == 1 or has_room_for_replicas(p, info, cache, who.profile, count)
+    )
+    cause = f"is Pending, because {summarize_obstacles(found)}"
+    remedy = _unschedulable_remedy(
+        proposals, enough if count <= _MAX_TWINS else (), _keep_selected_nodes(found), pod, reader
     )
     limits = {
         h
         for w, h in _NODE_LIMITS
-        for each in _selected(found).values()
+        for each in _keep_selected_nodes(found).values()
         for o in each
         if w in o.what
     }
@@ -236,14 +258,14 @@ def _unschedulable(
         )
         for proposal in proposals
     ]
-    details = (Table("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes),) if changes else ()
+    details = (DetailTable("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes),) if changes else ()
     answer = Answer(
         Ref.of(POD, pod.metadata),
         BROKEN,
         "Unschedulable",
         cause,
         remedy.text,
-        leader.absent(who.lease, reader) or again,
+        leader.missing_leader_message(who.lease, reader) or again,
         (),
         details,
         fix=remedy.fix,
@@ -251,29 +273,34 @@ def _unschedulable(
     if (pod.spec.priority or 0) < 0:  # as the placeholders are that keep spare nodes running
         cause += ". Its priority is negative, so it may be meant to wait"
         return dataclasses.replace(answer, state=WAITING, cause=cause, fix=None)
-    return _by_others(answer, pod, info, cache, who, reader)
+    return _blame_temporary_obstacle(answer, pod, info, cache, who, reader)
 
 
-def _by_others(
-    answer: Answer, pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
+def _blame_temporary_obstacle(
+    answer: Answer,
+    pod: Pod,
+    info: PodInfo,
+    cache: SchedulerCache,
+    who: ResponsibleScheduler,
+    reader: CachedReader,
 ) -> Answer:
     """Refine an Unschedulable answer if the obstacle is another object that may go away.
 
     That is a terminating pod, an unready or cordoned node, a rollout's old pods, or pods of Jobs.
     """
-    placed = reader.once("in the way", lambda: _leaving(reader))
-    with _without([p.metadata.uid for p in placed if p.metadata.deleting], cache):
-        verdicts = explain(info, cache, who.profile)
+    placed = reader.memoize("in the way", lambda: _departing_pods(reader))
+    with _cache_without_pods([p.metadata.uid for p in placed if p.metadata.deleting], cache):
+        verdicts = node_verdicts(info, cache, who.profile)
         if verdicts[0].fits:
             cause = f"waits until pods that are being deleted have left node {verdicts[0].node}"
             return Answer(answer.about, WAITING, "Scheduling", cause, details=answer.details)
-        if because := _unavailable_node(_obstacles(verdicts, info, cache), reader):
+        if because := _explain_unavailable_node(_obstacles_by_node(verdicts, info, cache), reader):
             return dataclasses.replace(answer, state=WAITING, helps="", fix=None, because=because)
-        old = _old_pods(pod, reader)
+        old = _old_replica_uids(pod, reader)
         if old and _fits_without(old, info, cache, who):
-            return _own_old_pods(answer, pod, reader)
-        if (own := _daemon_siblings(pod, reader)) and _fits_without(own, info, cache, who):
-            return _own_old_daemon(answer, pod, reader)
+            return _explain_blocked_by_old_pods(answer, pod, reader)
+        if (own := _daemon_sibling_uids(pod, reader)) and _fits_without(own, info, cache, who):
+            return _explain_blocked_surge_pod(answer, pod, reader)
         jobs = [p.metadata.uid for p in placed if not p.metadata.deleting]
         if jobs and _age_s(pod, reader) < _QUEUE_S and _fits_without(jobs, info, cache, who):
             cause = f"{answer.cause}. It fits when pods of Jobs have finished"
@@ -281,16 +308,16 @@ def _by_others(
     return answer
 
 
-def _leaving(reader: CachedReader) -> list[views.Pod]:
+def _departing_pods(reader: CachedReader) -> list[views.Pod]:
     return [
         pod
-        for pod in reader.all(POD, views.Pod)
+        for pod in reader.list_objects(POD, views.Pod)
         if pod.metadata.deleting or ((by := pod.metadata.controller) and by.kind == JOB.kind)
     ]
 
 
 @contextmanager
-def _without(uids: Sequence[str], cache: Cache) -> Iterator[None]:
+def _cache_without_pods(uids: Sequence[str], cache: SchedulerCache) -> Iterator[None]:
     taken = [(cache.node_of(uid), cache.remove_pod(uid)) for uid in uids]
     try:
         yield
@@ -300,64 +327,70 @@ def _without(uids: Sequence[str], cache: Cache) -> Iterator[None]:
                 cache.set_pod(each, node)
 
 
-def _fits_without(uids: Sequence[str], info: PodInfo, cache: Cache, who: Responsible) -> bool:
-    with _without(uids, cache):
-        return explain(info, cache, who.profile)[0].fits
+def _fits_without(
+    uids: Sequence[str], info: PodInfo, cache: SchedulerCache, who: ResponsibleScheduler
+) -> bool:
+    with _cache_without_pods(uids, cache):
+        return node_verdicts(info, cache, who.profile)[0].fits
 
 
-def _old_pods(pod: Pod, reader: CachedReader) -> list[str]:
+def _old_replica_uids(pod: Pod, reader: CachedReader) -> list[str]:
     """Return the uids of the pods in the other ReplicaSets of `pod`'s Deployment."""
-    above, namespace = owners(Ref.of(POD, pod.metadata), reader), pod.metadata.namespace
+    above, namespace = owner_chain(Ref.of(POD, pod.metadata), reader), pod.metadata.namespace
     if [each.kind for each in above] != [REPLICA_SET, DEPLOYMENT]:
         return []
     sets = {
         each.metadata.uid
-        for each in reader.all(REPLICA_SET, Meta, namespace)
+        for each in reader.list_objects(REPLICA_SET, Meta, namespace)
         if (by := each.metadata.controller) and by.uid == above[1].uid
     } - {above[0].uid}
-    metas = (each.metadata for each in reader.all(POD, Pod, namespace))
+    metas = (each.metadata for each in reader.list_objects(POD, Pod, namespace))
     return [meta.uid for meta in metas if meta.controller and meta.controller.uid in sets]
 
 
-def _daemon_siblings(pod: Pod, reader: CachedReader) -> list[str]:
+def _daemon_sibling_uids(pod: Pod, reader: CachedReader) -> list[str]:
     """Return the uids of the placed pods of `pod`'s DaemonSet."""
     owner = pod.metadata.controller
     if owner is None or owner.kind != DAEMON_SET.kind:
         return []
-    pods = reader.all(POD, Pod, pod.metadata.namespace)
+    pods = reader.list_objects(POD, Pod, pod.metadata.namespace)
     return [p.metadata.uid for p in pods if p.metadata.controller == owner and p.spec.node_name]
 
 
-def _own_old_daemon(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
+def _explain_blocked_surge_pod(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
     """Explain a DaemonSet's surge pod that needs what the old pod on its node holds."""
-    daemons = owners(Ref.of(POD, pod.metadata), reader)[-1]
+    daemons = owner_chain(Ref.of(POD, pod.metadata), reader)[-1]
     cause = f"{answer.cause}. The old pod of {daemons} is in its way, and stays until the new one is ready"
     helps = (
         f"set spec.updateStrategy.rollingUpdate.maxUnavailable to 1 and maxSurge to 0 in {daemons}"
     )
     body = {"spec": {"updateStrategy": {"rollingUpdate": {"maxUnavailable": 1, "maxSurge": 0}}}}
-    found = fix.patch(daemons, body, reader, caution="each node is then briefly without its pod")
+    found = fix.patch_fix(
+        daemons, body, reader, caution="each node is then briefly without its pod"
+    )
     return dataclasses.replace(answer, cause=cause, helps=helps, fix=found)
 
 
-def _own_old_pods(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
+def _explain_blocked_by_old_pods(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
     """Explain a new pod that fits only once its Deployment's old pods are gone.
 
     With `maxUnavailable: 0` the rollout never removes them, so the pod is stuck.
     """
-    deployment = owners(Ref.of(POD, pod.metadata), reader)[-1]
-    spec = (reader.json(DEPLOYMENT, deployment.name, deployment.namespace) or {}).get("spec", {})
+    deployment = owner_chain(Ref.of(POD, pod.metadata), reader)[-1]
+    spec = (reader.get_json(DEPLOYMENT, deployment.name, deployment.namespace) or {}).get(
+        "spec", {}
+    )
     limit = spec.get("strategy", {}).get("rollingUpdate", {}).get("maxUnavailable", "25%")
     count = limit if isinstance(limit, int) else int(limit[:-1]) * spec.get("replicas", 1) // 100
     cause = f"{answer.cause}. The old pods of {deployment} are in its way"
     if count:
         return dataclasses.replace(answer, state=WAITING, cause=cause, helps="", fix=None)
     cause += ", and stay until a new one is ready"
-    remedy = let_old_pod_go(deployment, reader)
+    remedy = max_unavailable_remedy(deployment, reader)
     return dataclasses.replace(answer, cause=cause, helps=remedy.text, fix=remedy.fix)
 
 
-def _unavailable_node(
+def _explain_unavailable_node(
     found: Mapping[str, Sequence[Obstacle]], reader: CachedReader
 ) -> tuple[Answer, ...]:
     """Return the answer for one node whose only obstacle is being unready or cordoned.
@@ -365,7 +398,7 @@ def _unavailable_node(
     A broken node is preferred. The tuple is empty if there is no such node.
     """
     nodes = (
-        reader.one(NODE, Node, name)
+        reader.get_object(NODE, Node, name)
         for name, each in found.items()
         if each and all(_NODE_STATES.search(o.what) for o in each)
     )
@@ -375,7 +408,7 @@ def _unavailable_node(
     ]
 
 
-def _provisioning(info: PodInfo, cache: Cache) -> str:
+def _provisioning_pvc_name(info: PodInfo, cache: SchedulerCache) -> str:
     """Return the name of the pod's claim that has a selected node but is unbound, or ""."""
     unbound = (
         c.metadata for c in map(cache.claimable.claims.get, info.claims) if c and not c.bound
@@ -383,39 +416,41 @@ def _provisioning(info: PodInfo, cache: Cache) -> str:
     return next((meta.name for meta in unbound if SELECTED_NODE in meta.annotations), "")
 
 
-def _obstacles(
-    verdicts: Sequence[Verdict], info: PodInfo, cache: Cache
+def _obstacles_by_node(
+    verdicts: Sequence[NodeVerdict], info: PodInfo, cache: SchedulerCache
 ) -> Mapping[str, Sequence[Obstacle]]:
     """Return, by node name, the reasons why the pod does not fit each rejected node."""
     found = {}
     for verdict in verdicts:
         node = cache.node(verdict.node)
         if node is not None and not verdict.fits:
-            each = [o for no in verdict.rejections for o in obstacles(info, node, cache, no)]
+            each = [o for no in verdict.rejections for o in find_obstacles(info, node, cache, no)]
             found[verdict.node] = list({o.what: o for o in each}.values())
     return found
 
 
-def summary(found: Mapping[str, Sequence[Obstacle]]) -> str:
+def summarize_obstacles(found: Mapping[str, Sequence[Obstacle]]) -> str:
     """Summarise in a phrase why no node fits a pod, the most frequent reasons first.
 
     `found` has the obstacles by node. Each reason shows the figures of the node closest to fitting.
     """
     meant = {n: each for n, each in found.items() if all(o.what != ELSEWHERE for o in each)}
     if 0 < len(meant) < len(found):  # a DaemonSet's pod
-        return f"it does not fit on the node that it is meant for: {_reasons(meant)}"
-    if len(selected := _selected(found)) < len(found):
+        return f"it does not fit on the node that it is meant for: {_format_reasons(meant)}"
+    if len(selected := _keep_selected_nodes(found)) < len(found):
         nodes = f"any of the {len(selected)} nodes" if len(selected) > 1 else "the only node"
-        return f"it does not fit on {nodes} that it selects: {_reasons(selected)}"
+        return f"it does not fit on {nodes} that it selects: {_format_reasons(selected)}"
     none = (
         "it does not fit on the only node"
         if len(found) == 1
         else f"it fits on none of the {len(found)} nodes"
     )
-    return f"{none}: {_reasons(found)}"
+    return f"{none}: {_format_reasons(found)}"
 
 
-def _selected(found: Mapping[str, Sequence[Obstacle]]) -> Mapping[str, Sequence[Obstacle]]:
+def _keep_selected_nodes(
+    found: Mapping[str, Sequence[Obstacle]],
+) -> Mapping[str, Sequence[Obstacle]]:
     """Keep the nodes that nodeSelector and affinity allow, if any: the others are beside the point."""
     allowed = {
         n: each for n, each in found.items() if all(o.plugin != "NodeAffinity" for o in each)
@@ -423,24 +458,24 @@ def _selected(found: Mapping[str, Sequence[Obstacle]]) -> Mapping[str, Sequence[
     return allowed or found
 
 
-def _reasons(found: Mapping[str, Sequence[Obstacle]]) -> str:
+def _format_reasons(found: Mapping[str, Sequence[Obstacle]]) -> str:
     by_reason: dict[str, dict[str, Obstacle]] = {}
-    for node, each in sorted(found.items(), key=lambda item: _distance(item[1])):
+    for node, each in sorted(found.items(), key=lambda item: _obstacle_sort_key(item[1])):
         for obstacle in each:
             by_reason.setdefault(obstacle.what, {})[node] = obstacle
     ranked = sorted(by_reason.items(), key=lambda item: (-len(item[1]), item[0]))
-    parts = [_counted(what, on, len(found)) for what, on in ranked[:MAX_REASONS]]
+    parts = [_format_reason_with_nodes(what, on, len(found)) for what, on in ranked[:MAX_REASONS]]
     if len(ranked) > MAX_REASONS:
         parts.append(f"{len(ranked) - MAX_REASONS} more reasons (-v)")
     return "; ".join(parts)
 
 
-def _distance(each: Sequence[Obstacle]) -> tuple[int, float]:
+def _obstacle_sort_key(each: Sequence[Obstacle]) -> tuple[int, float]:
     """Return a sort key for a node's obstacles: their number, then the cost of fixing them."""
     return len(each), sum(o.change.cost for o in each if o.change is not None)
 
 
-def _counted(what: str, on: Mapping[str, Obstacle], total: int) -> str:
+def _format_reason_with_nodes(what: str, on: Mapping[str, Obstacle], total: int) -> str:
     """Format one reason why a pod does not fit, with the nodes to which it applies.
 
     For example: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`.
@@ -457,25 +492,25 @@ def _counted(what: str, on: Mapping[str, Obstacle], total: int) -> str:
     return f"{what}{where} ({f'{node}: ' if len(numbers) > 1 else ''}{nearest.number})"
 
 
-def _pending_twins(pod: Pod, reader: CachedReader) -> int:
+def _count_pending_replicas(pod: Pod, reader: CachedReader) -> int:
     """Count the pods like `pod` that need a node: those that wait, and those still to be created."""
     owner = pod.metadata.controller
     if owner is None or owner.kind == DAEMON_SET.kind:
         return 1
-    pods = reader.all(POD, Pod, pod.metadata.namespace)
+    pods = reader.list_objects(POD, Pod, pod.metadata.namespace)
     twins = [each for each in pods if each.metadata.controller == owner and not each.finished]
     _, workload = fix.workload_of(Ref.of(POD, pod.metadata), reader) or (None, {})
     wanted: int = max(len(twins), workload.get("spec", {}).get("replicas", 1))
     return max(1, wanted - sum(bool(each.spec.node_name) for each in twins))
 
 
-def _shared(proposal: Proposal, count: int) -> Proposal:
+def _split_among_replicas(proposal: Proposal, count: int) -> Proposal:
     """Return a proposal whose lower requests leave room for `count` such pods."""
     changes = (each.shared(count) if each.shared else each for each in proposal.changes)
     return Proposal(tuple(changes), proposal.node)
 
 
-def _remedy(
+def _unschedulable_remedy(
     proposals: Sequence[Proposal],
     enough: Iterable[Proposal],
     found: Mapping[str, Sequence[Obstacle]],
@@ -490,10 +525,10 @@ def _remedy(
         reasons = [obstacle.what for each in found.values() for obstacle in each]
         return Remedy(next((text for word, text in _CLAIMS if any(word in r for r in reasons)), ""))
 
-    def words(proposal: Proposal) -> str:
+    def describe_proposal(proposal: Proposal) -> str:
         where = ""
-        if any(change.of_pod for change in proposal.changes):
-            made_by = maker(pod, reader)
+        if any(change.is_pod_change for change in proposal.changes):
+            made_by = owning_workload_name(pod, reader)
             where = f" in {made_by}" if made_by else " in a new pod"
         is_new = not proposal.node or any(each.adds_node for each in proposal.changes)
         return f"{proposal.text}{where}" + ("" if is_new else f", and it fits on {proposal.node}")
@@ -501,44 +536,46 @@ def _remedy(
     for each in enough:
         if any(change.adds_node for change in proposals[0].changes):
             break  # its author wants such a node: to take another one is no remedy to run blindly
-        if commands := _commands(each, pod, reader):
-            best = "" if each is proposals[0] else f"{words(proposals[0])}; or "
-            return Remedy(best + words(each), commands)
-    return _fewer_replicas(words(proposals[0]), found, pod, reader)
+        if commands := _proposal_fix(each, pod, reader):
+            best = "" if each is proposals[0] else f"{describe_proposal(proposals[0])}; or "
+            return Remedy(best + describe_proposal(each), commands)
+    return _suggest_fewer_replicas(describe_proposal(proposals[0]), found, pod, reader)
 
 
-def _fewer_replicas(
+def _suggest_fewer_replicas(
     best: str, found: Mapping[str, Sequence[Obstacle]], pod: Pod, reader: CachedReader
 ) -> Remedy:
     """Add to the remedy `best` that a Deployment which keeps its pods apart may run fewer of them."""
-    above = owners(Ref.of(POD, pod.metadata), reader)
+    above = owner_chain(Ref.of(POD, pod.metadata), reader)
     is_apart = any(
         o.plugin in ("InterPodAffinity", "NodePorts") for each in found.values() for o in each
     )
-    pods = reader.all(POD, Pod, pod.metadata.namespace)
+    pods = reader.list_objects(POD, Pod, pod.metadata.namespace)
     placed = sum(
         bool(p.spec.node_name) and p.metadata.controller == pod.metadata.controller for p in pods
     )
-    if not (is_apart and placed and above and above[-1].kind == DEPLOYMENT) or _old_pods(
+    if not (is_apart and placed and above and above[-1].kind == DEPLOYMENT) or _old_replica_uids(
         pod, reader
     ):
         return Remedy(best)
-    return Remedy(f"{best}; or scale {above[-1]} to {placed}", fix.scale(above[-1], placed, reader))
+    return Remedy(
+        f"{best}; or scale {above[-1]} to {placed}", fix.scale_fix(above[-1], placed, reader)
+    )
 
 
-def _commands(proposal: Proposal, pod: Pod, reader: CachedReader) -> Fix | None:
+def _proposal_fix(proposal: Proposal, pod: Pod, reader: CachedReader) -> Fix | None:
     caution = "; ".join(dict.fromkeys(each.caution for each in proposal.changes if each.caution))
     if all(each.node_patch for each in proposal.changes):
         node = Ref(NODE, proposal.node)
         writes = (Write("patch", node, c.node_patch, arguments=c.command) for c in proposal.changes)
-        return fix.make(reader, *writes, caution=caution)
+        return fix.make_fix(reader, *writes, caution=caution)
 
-    def change(spec: Json) -> Json:
+    def merge_patches(spec: Json) -> Json:
         patches = [each.patch(spec) for each in proposal.changes]
         merged = {key: value for each in patches for key, value in each.items()}
         return merged if all(patches) and len(merged) == len(patches) else {}
 
-    return fix.in_template(Ref.of(POD, pod.metadata), change, reader, caution)
+    return fix.pod_template_fix(Ref.of(POD, pod.metadata), merge_patches, reader, caution)
 
 
 _NODE_LIMITS: Final = (
@@ -570,12 +607,12 @@ _CLAIMS: Final = (
 """The remedy for a reason that contains these words."""
 
 
-def maker(pod: Pod, reader: CachedReader) -> str:
+def owning_workload_name(pod: Pod, reader: CachedReader) -> str:
     """Return the workload that created `pod`, such as `deployment/web`; "" for a bare pod."""
     owner = pod.metadata.controller
     if owner is not None and owner.kind == REPLICA_SET.kind:
         try:
-            rs = reader.one(REPLICA_SET, Meta, owner.name, pod.metadata.namespace)
+            rs = reader.get_object(REPLICA_SET, Meta, owner.name, pod.metadata.namespace)
         except ForbiddenError:
             rs = None
         above = rs.metadata.controller if rs is not None else None
@@ -584,9 +621,9 @@ def maker(pod: Pod, reader: CachedReader) -> str:
     return f"{owner.kind.lower()}/{owner.name}" if owner is not None else ""
 
 
-def _tables(
-    verdicts: Sequence[Verdict], found: Mapping[str, Sequence[Obstacle]]
-) -> Sequence[Table]:
+def _verdict_tables(
+    verdicts: Sequence[NodeVerdict], found: Mapping[str, Sequence[Obstacle]]
+) -> Sequence[DetailTable]:
     """Return the `-v` tables REFUSED (why nodes reject the pod) and SCORES (of the others)."""
     refused = [
         (node, obstacle.plugin, obstacle.what, obstacle.number)
@@ -596,24 +633,24 @@ def _tables(
     fitting = [verdict for verdict in verdicts if verdict.fits]
     plugins = list({name: None for verdict in fitting for name in verdict.scores})
     scores: list[tuple[str | int, ...]] = [
-        (v.node, v.total, *(v.scores.get(name, 0) for name in plugins)) for v in fitting
+        (v.node, v.total_score, *(v.scores.get(name, 0) for name in plugins)) for v in fitting
     ]
     tables = []
     if refused:
-        tables.append(Table("REFUSED", ("NODE", "PLUGIN", "REASON", "NUMBERS"), refused))
+        tables.append(DetailTable("REFUSED", ("NODE", "PLUGIN", "REASON", "NUMBERS"), refused))
     if scores:
-        tables.append(Table("SCORES", ("NODE", "TOTAL", *plugins), scores))
+        tables.append(DetailTable("SCORES", ("NODE", "TOTAL", *plugins), scores))
     return tables
 
 
-def placed_now(pod: Pod, reader: CachedReader) -> Sequence[Table]:
+def rescheduling_tables(pod: Pod, reader: CachedReader) -> Sequence[DetailTable]:
     """Return tables of node scores and rejections as if a scheduled pod were placed again now."""
     try:
-        info, cache = _read(pod, reader)
+        info, cache = _read_scheduler_state(pod, reader)
     except ForbiddenError:
         return ()
-    who = responsible(pod.spec.scheduler_name, reader)
+    who = find_responsible_scheduler(pod.spec.scheduler_name, reader)
     if who is None:
         return ()
-    verdicts = explain(info, cache, who.profile)
-    return _tables(verdicts, _obstacles(verdicts, info, cache))
+    verdicts = node_verdicts(info, cache, who.profile)
+    return _verdict_tables(verdicts, _obstacles_by_node(verdicts, info, cache))

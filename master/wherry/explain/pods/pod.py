@@ -12,9 +12,9 @@ from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Fi
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
 from wherry.explain.claim import broken_claims
-from wherry.explain.deletion import held_by
-from wherry.explain.foreign.rules import weigh
-from wherry.explain.pods.container import Container, Trouble, has_restarted
+from wherry.explain.deletion import explain_finalizers
+from wherry.explain.foreign.rules import apply_evidence_rules
+from wherry.explain.pods.container import ContainerDiagnoser, ContainerProblem, has_notable_restarts
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
@@ -26,40 +26,42 @@ _OVERDUE_S: Final = 60.0
 
 def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
     """Return the `wherry why` answer for a pod, cached for the reader's lifetime."""
-    return reader.once(("pod", pod.metadata.key), lambda: _explain(pod, reader))
+    return reader.memoize(("pod", pod.metadata.key), lambda: _explain_pod_uncached(pod, reader))
 
 
-def _explain(pod: Pod, reader: CachedReader) -> Answer:
-    events = tuple(reader.events(pod.metadata))
+def _explain_pod_uncached(pod: Pod, reader: CachedReader) -> Answer:
+    events = tuple(reader.events_for(pod.metadata))
     if pod.metadata.deleting:
-        answer = _deleting(pod, reader)
+        answer = _explain_terminating(pod, reader)
     elif pod.finished:
-        answer = _finished(pod, events, reader)
+        answer = _explain_finished(pod, events, reader)
     elif not pod.spec.node_name:
-        from wherry.explain.pods.placement import explain_waiting  # with the whole scheduler
+        from wherry.explain.pods.placement import (
+            explain_unscheduled_pod,  # with the whole scheduler
+        )
 
-        answer = explain_waiting(pod, reader)
+        answer = explain_unscheduled_pod(pod, reader)
     else:
-        answer = _on_node(pod, events, reader)
-    answer = weigh(answer, reader)
+        answer = _explain_scheduled(pod, events, reader)
+    answer = apply_evidence_rules(answer, reader)
     begun = pod.finished or pod.metadata.deleting or pod.status.phase == "Running"
     if not begun and (claims := broken_claims(pod, reader)):
         answer = replace(answer, helps="", fix=None, because=(*answer.because, *claims))
     details = answer.details
     if pod.spec.node_name and reader.thorough:
-        from wherry.explain.pods.placement import placed_now
+        from wherry.explain.pods.placement import rescheduling_tables
 
-        details = (*details, *placed_now(pod, reader))
+        details = (*details, *rescheduling_tables(pod, reader))
     return replace(answer, details=(*details, *event_table(events)))
 
 
-def silent_node(name: str, reader: CachedReader) -> str:
+def describe_unavailable_node(name: str, reader: CachedReader) -> str:
     """Return a phrase if the node `name` is unreachable, not ready or deleted.
 
     Return "" if it is Ready, or if the user may not read it.
     """
     try:
-        node = reader.once(("node", name), lambda: reader.one(NODE, Node, name))
+        node = reader.memoize(("node", name), lambda: reader.get_object(NODE, Node, name))
     except ForbiddenError:
         return ""
     if node is None:
@@ -72,10 +74,10 @@ def silent_node(name: str, reader: CachedReader) -> str:
     return f"is not ready: {ready.message or ready.reason}"
 
 
-def _deleting(pod: Pod, reader: CachedReader) -> Answer:
+def _explain_terminating(pod: Pod, reader: CachedReader) -> Answer:
     meta, node = pod.metadata, pod.spec.node_name
     about = Ref.of(POD, meta)
-    silent = silent_node(node, reader) if node else ""
+    silent = describe_unavailable_node(node, reader) if node else ""
     ended = pod.finished or all(s.state.terminated for s in pod.status.container_statuses)
     if silent and not pod.finished:
         return Answer(
@@ -87,10 +89,10 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
             "the pod is removed when the node answers or is deleted; a StatefulSet replaces it "
             "only then",
             culprit=Ref(NODE, node),
-            fix=_forget(node, reader),
+            fix=_lost_node_fix(node, reader),
         )
     if meta.finalizers and ended:
-        return held_by(POD, meta, reader)
+        return explain_finalizers(POD, meta, reader)
     end = parse_time(meta.deletion_timestamp or "1970-01-01T00:00:00Z")
     grace_s = meta.deletion_grace_period_seconds or 0
     if end + _OVERDUE_S > reader.now:
@@ -108,18 +110,18 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
         BROKEN,
         "TerminationOverdue",
         f"is being deleted, and should have terminated at {meta.deletion_timestamp}",
-        f"check the {reader.advice('agent', 'kubelet')}'s log on node {node}",
+        f"check the {reader.choose_advice('agent', 'kubelet')}'s log on node {node}",
         f"node {node} reports that the containers have stopped",
     )
 
 
-def _forget(node: str, reader: CachedReader) -> Fix | None:
+def _lost_node_fix(node: str, reader: CachedReader) -> Fix | None:
     caution = "only if the machine is off: otherwise two pods may write to one volume"
-    exists = reader.permitted(NODE, Node, node) is not None
-    return fix.delete(Ref(NODE, node), caution, reader) if exists else None
+    exists = reader.get_if_permitted(NODE, Node, node) is not None
+    return fix.delete_fix(Ref(NODE, node), caution, reader) if exists else None
 
 
-def _finished(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
+def _explain_finished(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
     about, status = Ref.of(POD, pod.metadata), pod.status
     if status.phase == "Succeeded":
         return Answer(about, FINE, "Completed", "has completed: all containers succeeded")
@@ -132,7 +134,7 @@ def _finished(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answ
             f"has failed: {why}",
             next((text for words, text in _FAILURES if words in why), ""),
         )
-    found = _first_trouble(pod, events, reader) or Trouble("PodFailed", "")
+    found = _first_container_problem(pod, events, reader) or ContainerProblem("PodFailed", "")
     cause = f"has failed: {found.cause}"
     return Answer(
         about,
@@ -160,9 +162,9 @@ _FAILURES: Final = (
 """The remedy for a pod whose reason or message has these words."""
 
 
-def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
+def _explain_scheduled(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
     about, node = Ref.of(POD, pod.metadata), pod.spec.node_name
-    silent = silent_node(node, reader)
+    silent = describe_unavailable_node(node, reader)
     if silent:
         owner = pod.metadata.controller
         stays = owner is not None and owner.kind == STATEFUL_SET.kind
@@ -181,13 +183,17 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
             "the node lifecycle controller deletes the pod when its toleration of the node's taint "
             f"ends, after 5 minutes by default; {then}",
             culprit=Ref(NODE, node),
-            fix=_forget(node, reader) if stays else None,
+            fix=_lost_node_fix(node, reader) if stays else None,
         )
-    found = _first_trouble(pod, events, reader) if not pod.ready or restarted(pod, reader) else None
-    if found is not None and found.reason == "ContainerExited" and _is_retry(pod):
+    found = (
+        _first_container_problem(pod, events, reader)
+        if not pod.ready or has_recovered_from_crash(pod, reader)
+        else None
+    )
+    if found is not None and found.reason == "ContainerExited" and _is_retrying_job_pod(pod):
         found = replace(found, state=min(found.state, WAITING, key=SEVERITY.index))
     if found is not None and found.reason == "ProbeFailed" and not pod.ready:
-        found = _beside_twin(found, pod, reader)
+        found = _excuse_if_sibling_ready(found, pod, reader)
     if found is not None and (pod.ready or found.state != HINT):
         where = f"is ready on node {node}, but" if pod.ready else f"is not ready on node {node}:"
         return Answer(
@@ -204,10 +210,12 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
         )
     if pod.ready:
         return Answer(about, FINE, "Ready", f"is running and ready on node {node}")
-    return _partly_ended(pod) or _gated(pod, reader)
+    return _explain_partly_completed(pod) or _explain_readiness_gates(pod, reader)
 
 
-def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
+def _excuse_if_sibling_ready(
+    found: ContainerProblem, pod: Pod, reader: CachedReader
+) -> ContainerProblem:
     """Downgrade a failing readiness probe to `waiting` if a pod of the same template is Ready.
 
     The unready pod may then be a standby.
@@ -216,7 +224,9 @@ def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
     if owner is None or not found.probe.startswith("Readiness probe failed"):
         return found
     with suppress(ForbiddenError):
-        twins = reader.by(POD, Pod, meta.namespace, _ready_template).get(_template(pod), ())
+        twins = reader.index_by(POD, Pod, meta.namespace, _ready_template_keys).get(
+            _template_key(pod), ()
+        )
         for twin in twins[:1]:
             helps = (
                 f"pod/{twin.metadata.name} passes the same probe, so see what this program waits "
@@ -226,16 +236,16 @@ def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
     return found
 
 
-def _template(pod: Pod) -> str:
+def _template_key(pod: Pod) -> str:
     owner = pod.metadata.controller
     return f"{owner.uid if owner else ''}/{pod.metadata.labels.get('controller-revision-hash')}"
 
 
-def _ready_template(pod: Pod) -> list[str]:
-    return [_template(pod)] if pod.ready else []
+def _ready_template_keys(pod: Pod) -> list[str]:
+    return [_template_key(pod)] if pod.ready else []
 
 
-def _is_retry(pod: Pod) -> bool:
+def _is_retrying_job_pod(pod: Pod) -> bool:
     """Tell whether `pod` belongs to a Job and has restarted so rarely that it may yet succeed."""
     owner, statuses = pod.metadata.controller, pod.status.container_statuses
     restarts = max(
@@ -244,35 +254,40 @@ def _is_retry(pod: Pod) -> bool:
     return owner is not None and owner.kind == JOB.kind and restarts + 1 < JOB_RETRIES
 
 
-def restarted(pod: Pod, reader: CachedReader) -> bool:
+def has_recovered_from_crash(pod: Pod, reader: CachedReader) -> bool:
     """Tell whether a container of `pod` is running again after recent crashes or an OOM kill."""
     status = pod.status
     return any(
-        each.restart_count and each.state.running and has_restarted(each, reader.now)
+        each.restart_count and each.state.running and has_notable_restarts(each, reader.now)
         for each in (*status.container_statuses, *status.init_container_statuses)
     )
 
 
-def _first_trouble(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Trouble | None:
+def _first_container_problem(
+    pod: Pod, events: tuple[Event, ...], reader: CachedReader
+) -> ContainerProblem | None:
     """Return the first init container's problem, else the worst of the containers'; or None."""
     status = pod.status
     for each in status.init_container_statuses:
-        container = Container(pod, each, events, reader)
-        found = None if container.is_sidecar and pod.finished else container.trouble()
+        container = ContainerDiagnoser(pod, each, events, reader)
+        found = None if container.is_sidecar and pod.finished else container.find_problem()
         if found is not None and (pod.ready or found.state != HINT):
             return found
     if not status.container_statuses:
         then = f"node {pod.spec.node_name} starts it"
-        return Trouble("Starting", "the node has not reported on it yet", "", then, WAITING)
+        return ContainerProblem(
+            "Starting", "the node has not reported on it yet", "", then, WAITING
+        )
     troubles = (
-        Container(pod, each, events, reader).trouble() for each in status.container_statuses
+        ContainerDiagnoser(pod, each, events, reader).find_problem()
+        for each in status.container_statuses
     )
     return min(
         filter(None, troubles), key=lambda t: (-SEVERITY.index(t.state), not t.helps), default=None
     )
 
 
-def _partly_ended(pod: Pod) -> Answer | None:
+def _explain_partly_completed(pod: Pod) -> Answer | None:
     """Explain a pod of which some containers have succeeded while others run on."""
     statuses = pod.status.container_statuses
     ended = [s.name for s in statuses if s.state.terminated]
@@ -292,10 +307,10 @@ def _partly_ended(pod: Pod) -> Answer | None:
     return Answer(Ref.of(POD, pod.metadata), WAITING, "ContainerStillRuns", cause, helps)
 
 
-def _gated(pod: Pod, reader: CachedReader) -> Answer:
+def _explain_readiness_gates(pod: Pod, reader: CachedReader) -> Answer:
     """Explain a pod whose containers have no problem, by its readiness gates and conditions."""
     meta, node, conditions = pod.metadata, pod.spec.node_name, pod.status.conditions
-    spec = (reader.json(POD, meta.name, meta.namespace) or {}).get("spec", {})
+    spec = (reader.get_json(POD, meta.name, meta.namespace) or {}).get("spec", {})
     true = {c.type for c in conditions if c.status == "True"}
     gates = [each["conditionType"] for each in spec.get("readinessGates", ())]
     if closed := ", ".join(gate for gate in gates if gate not in true):

@@ -7,7 +7,7 @@ from typing import Final, Self
 from wherry.api import Json
 from wherry.control.explanation import Fix
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.pods.manifest import ContainerManifest
 
 _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc", "exec")
 _REMEDIES: Final = (
@@ -59,10 +59,10 @@ class Probe:
 
     field: str
     spec: Json
-    manifest: Manifest
+    manifest: ContainerManifest
 
     @classmethod
-    def of(cls, message: str, manifest: Manifest) -> Self:
+    def from_event_message(cls, message: str, manifest: ContainerManifest) -> Self:
         """Return the probe that an Event's message, `Liveness probe failed: ...`, is about."""
         field = f"{message.partition(' ')[0].lower()}Probe"
         return cls(field, manifest.container.get(field, {}), manifest)
@@ -75,19 +75,24 @@ class Probe:
     @property
     def port(self) -> int:
         """Return the number of the port that the probe connects to; 0 if it has none."""
-        return self.manifest.port(self.spec.get(self.handler, {}).get("port", 0))
+        return self.manifest.resolve_port(self.spec.get(self.handler, {}).get("port", 0))
 
     @property
-    def patience_s(self) -> int:
+    def failure_window_s(self) -> int:
         """Return `initialDelaySeconds` + `failureThreshold` * `periodSeconds`, in seconds."""
         tries = self.spec.get("failureThreshold", 3) * self.spec.get("periodSeconds", 10)
         return int(self.spec.get("initialDelaySeconds", 0) + tries)
 
-    def move_to(self, port: int) -> Fix | None:
+    def change_port_fix(self, port: int) -> Fix | None:
         """Return the fix that sets `port` in each probe that uses this probe's port."""
-        probes = (Probe.of(each, self.manifest) for each in ("Startup", "Readiness", "Liveness"))
+        probes = (
+            Probe.from_event_message(each, self.manifest)
+            for each in ("Startup", "Readiness", "Liveness")
+        )
         same = (each for each in probes if each.spec and each.port == self.port)
-        return self.manifest.fix({each.field: {each.handler: {"port": port}} for each in same})
+        return self.manifest.patch_fix(
+            {each.field: {each.handler: {"port": port}} for each in same}
+        )
 
     def remedy(self, message: str) -> Remedy:
         """Return the remedy for the probe's failure `message`."""
@@ -96,10 +101,12 @@ class Probe:
             and self.handler == "httpGet"
         ):
             change = {self.field: {"httpGet": {"scheme": "HTTP"}}}
-            return Remedy(f"set {self.field}.httpGet.scheme to HTTP", self.manifest.fix(change))
-        return Remedy(self._advice(message))
+            return Remedy(
+                f"set {self.field}.httpGet.scheme to HTTP", self.manifest.patch_fix(change)
+            )
+        return Remedy(self._field_advice(message))
 
-    def _advice(self, message: str) -> str:
+    def _field_advice(self, message: str) -> str:
         """Return advice on which probe field to change, given the probe's failure `message`."""
         usual = "fix what {handler} checks, or correct the probe"
         known = _EXEC_REMEDIES if self.handler == "exec" else _REMEDIES
@@ -113,7 +120,7 @@ class Probe:
         )
         if self.field == "readinessProbe" or re.search(r"statuscode: 4|not found", message):
             return text
-        slow = f"if the program needs more than {self.patience_s} s to start"
+        slow = f"if the program needs more than {self.failure_window_s} s to start"
         if "startupProbe" in self.manifest.container:
             if self.field == "livenessProbe":
                 return text

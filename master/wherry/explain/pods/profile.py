@@ -10,43 +10,49 @@ from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
 from wherry.explain import leader
 from wherry.explain.reader import CachedReader
-from wherry.scheduler.config.configuration import PUBLISHED, decode, read_document
+from wherry.scheduler.config.configuration import PUBLISHED, decode_configuration, read_document
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 
 
 @dataclass(frozen=True, slots=True)
-class Responsible:
+class ResponsibleScheduler:
     """The profile that a pod is scheduled by, and the Lease of its scheduler."""
 
     profile: Profile
     lease: str
 
 
-def responsible(name: str, reader: CachedReader) -> Responsible | None:
+def find_responsible_scheduler(name: str, reader: CachedReader) -> ResponsibleScheduler | None:
     """Return the profile and Lease of the scheduler `name`; None if no Lease publishes it."""
-    for lease in _leases(reader):
-        for profile in _told(lease):
+    for lease in _scheduler_leases(reader):
+        for profile in _published_profiles(lease):
             if profile.name == name:
-                return Responsible(profile, lease.metadata.name)
-    return Responsible(DEFAULT_PROFILE, leader.SCHEDULER) if name == DEFAULT_PROFILE.name else None
+                return ResponsibleScheduler(profile, lease.metadata.name)
+    return (
+        ResponsibleScheduler(DEFAULT_PROFILE, leader.SCHEDULER)
+        if name == DEFAULT_PROFILE.name
+        else None
+    )
 
 
-def _leases(reader: CachedReader) -> list[Lease]:
+def _scheduler_leases(reader: CachedReader) -> list[Lease]:
     try:
-        found = reader.all(LEASE, Lease, "kube-system")
+        found = reader.list_objects(LEASE, Lease, "kube-system")
     except ForbiddenError:
         return []
     return [lease for lease in found if lease.metadata.annotations.get(PUBLISHED)]
 
 
-def _told(lease: Lease) -> list[Profile]:
+def _published_profiles(lease: Lease) -> list[Profile]:
     """Return the profiles that a scheduler publishes in its Lease's annotation.
 
     The list is empty if they cannot be decoded, as for a version with other plugins.
     """
     try:
-        return profiles_of(decode(read_document(lease.metadata.annotations[PUBLISHED])))
+        return profiles_of(
+            decode_configuration(read_document(lease.metadata.annotations[PUBLISHED]))
+        )
     except (ValueError, TypeError):
         return []

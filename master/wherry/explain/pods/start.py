@@ -6,7 +6,7 @@ from typing import Final
 
 from wherry.api.quantity import parse_quantity
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import Manifest
+from wherry.explain.pods.manifest import ContainerManifest
 
 _MIN_MEMORY_BYTES: Final = 1 << 20
 _REMEDIES: Final = (
@@ -69,7 +69,7 @@ _REMEDIES: Final = (
 _EXECUTED: Final = re.compile(r'exec:? "?([^"]+?)"?: (?:stat [^:]*: )?(.*)')
 
 
-def too_little_memory(manifest: Manifest) -> Remedy | None:
+def tiny_memory_limit_remedy(manifest: ContainerManifest) -> Remedy | None:
     """Return the remedy if a container's memory limit is below 1 MiB, as with `128m`."""
     for each in (*manifest.spec.get("initContainers", ()), *manifest.spec.get("containers", ())):
         own = replace(manifest, container=each)
@@ -80,28 +80,28 @@ def too_little_memory(manifest: Manifest) -> Remedy | None:
             if digits := re.fullmatch(r"(\d{2,4})m?", limit):
                 meant = {"resources": {"limits": {"memory": f"{digits[1]}Mi"}}}
                 return Remedy(
-                    f"{helps}, and megabytes are written as {digits[1]}Mi", own.fix(meant)
+                    f"{helps}, and megabytes are written as {digits[1]}Mi", own.patch_fix(meant)
                 )
             return Remedy(f"{helps}, and megabytes are written with Mi")
     return None
 
 
-def start_remedy(message: str, manifest: Manifest, node: str) -> Remedy:
+def start_remedy(message: str, manifest: ContainerManifest, node: str) -> Remedy:
     """Return the remedy for the runtime's `message` on why a container did not start, if known."""
-    if memory := too_little_memory(manifest):
+    if memory := tiny_memory_limit_remedy(manifest):
         return memory
     if known := next((text for pattern, text in _REMEDIES if re.search(pattern, message)), ""):
         return Remedy(known.format(node=node))
     executed = _EXECUTED.search(message)
-    return _command(executed[1], executed[2], manifest) if executed else Remedy()
+    return _bad_command_remedy(executed[1], executed[2], manifest) if executed else Remedy()
 
 
-def _command(program: str, error: str, manifest: Manifest) -> Remedy:
+def _bad_command_remedy(program: str, error: str, manifest: ContainerManifest) -> Remedy:
     mount = manifest.mount_at(program)
     if "permission denied" in error.lower():
         if mount is not None and mount.projected:
             helps = f"set {mount.type}.defaultMode of volume {mount.name} to 0755"
-            return Remedy(helps, manifest.set_mode(mount, 0o755))
+            return Remedy(helps, manifest.default_mode_fix(mount, 0o755))
         return Remedy(
             "make the file executable in the image, or begin command with its interpreter"
         )
@@ -111,7 +111,7 @@ def _command(program: str, error: str, manifest: Manifest) -> Remedy:
         )
         is_alone = manifest.command == manifest.container.get("command") == [program]
         is_plain = is_alone and re.fullmatch(r"[\w ./:=,-]+", program)
-        return Remedy(helps, manifest.fix({"command": program.split()}) if is_plain else None)
+        return Remedy(helps, manifest.patch_fix({"command": program.split()}) if is_plain else None)
     if program.startswith("-"):
         return Remedy("args replaces the image's CMD: put the program's name in command")
     if mount is not None:

@@ -20,7 +20,7 @@ from wherry.explain.answer import Answer
 from wherry.explain.cluster import webhooks
 from wherry.explain.foreign import actors
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import references
+from wherry.explain.references import find_references
 from wherry.explain.traffic.service import EMPTY, explain_service
 
 _HTTPS_PORT: Final = 443
@@ -32,15 +32,15 @@ def failing_backends(kind: Kind, caller: Json, reader: CachedReader) -> list[Ans
     """Return answers for the Services that do not answer on the ports that `caller` uses."""
     is_of_api = kind == API_SERVICE or kind in webhooks.KINDS
     used: dict[tuple[str, str], set[int | str]] = defaultdict(set)
-    for each in (one for one in references(kind, caller) if one.kind == SERVICE):
+    for each in (one for one in find_references(kind, caller) if one.kind == SERVICE):
         used[each.name, each.namespace].add(each.port or (_HTTPS_PORT if is_of_api else ""))
-    is_optional = kind in webhooks.KINDS and webhooks.are_optional(caller)
+    is_optional = kind in webhooks.KINDS and webhooks.are_webhooks_optional(caller)
     found = []
     for (name, namespace), ports in used.items():
         with suppress(ForbiddenError, BadRequestError):
-            if service := reader.one(SERVICE, Service, name, namespace):
-                answer = explain_service(_with_ports(service, ports), reader)
-                state = _when_called(answer, BROKEN if is_of_api else WAITING, reader)
+            if service := reader.get_object(SERVICE, Service, name, namespace):
+                answer = explain_service(_restrict_to_ports(service, ports), reader)
+                state = _state_as_backend(answer, BROKEN if is_of_api else WAITING, reader)
                 found.append(
                     replace(
                         answer, state=min(state, HINT, key=SEVERITY.index) if is_optional else state
@@ -49,14 +49,14 @@ def failing_backends(kind: Kind, caller: Json, reader: CachedReader) -> list[Ans
     return [each for each in found if each.state != FINE and each.reason not in _OF_ADDRESS]
 
 
-def _with_ports(service: Service, ports: set[int | str]) -> Service:
+def _restrict_to_ports(service: Service, ports: set[int | str]) -> Service:
     """Return the Service as its caller sees it: with only the ports of these numbers or names."""
     used = [each for each in service.spec.ports if each.port in ports or each.name in ports]
     spec = structs.replace(service.spec, ports=used)
     return structs.replace(service, spec=spec) if used else service
 
 
-def _when_called(service: Answer, if_idle: State, reader: CachedReader) -> State:
+def _state_as_backend(service: Answer, if_idle: State, reader: CachedReader) -> State:
     """Return the state of a Service that gets requests: it may then not be empty on purpose."""
     if service.reason in EMPTY:
         return service.state if actors.foreign_owner(service.about, reader) else BROKEN

@@ -20,37 +20,39 @@ from wherry.control.explanation import BROKEN, HINT, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer
 from wherry.explain.packet import policy
-from wherry.explain.packet.ends import End, address_of
+from wherry.explain.packet.ends import ConnectionEnd, address_of
 from wherry.explain.reader import CachedReader
-from wherry.explain.traffic.service import backends
+from wherry.explain.traffic.service import ready_backends
 from wherry.explain.views import Pod
 from wherry.proxy.policy.isolation import EGRESS, INGRESS
 
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
-def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def check_network_policy(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield hints on a NetworkPolicy: selectors matching nothing, wrong ports, blocked DNS."""
     meta, spec = obj["metadata"], obj.get("spec", {})
     about = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
-    own = _selected(spec.get("podSelector", {}), about.namespace, reader)
+    own = _pods_matching_selector(spec.get("podSelector", {}), about.namespace, reader)
     if not own:
-        if reader.all(POD, Pod, about.namespace):
+        if reader.list_objects(POD, Pod, about.namespace):
             helps = "set spec.podSelector to the labels of its pods"
             cause = "selects no pod, so it has no effect"
             yield Answer(about, HINT, "SelectorMatchesNoPod", cause, helps)
         return
     for direction, key in (("ingress", "from"), ("egress", "to")):
         for index, rule in enumerate(spec.get(direction) or ()):
-            pods = own if direction == "ingress" else _peers(rule, about.namespace, reader)
-            for service, port, target in _service_ports(rule, pods[:1], reader):
+            pods = (
+                own if direction == "ingress" else _egress_peer_pods(rule, about.namespace, reader)
+            )
+            for service, port, target in _mistaken_service_ports(rule, pods[:1], reader):
                 cause = (
                     f"opens port {port} of service/{service} in spec.{direction}[{index}], but a "
                     f"policy sees the pod's port, {target}"
                 )
                 at = [each.get("port") for each in rule["ports"]].index(port)
                 field = f"spec.{direction}[{index}].ports[{at}].port"
-                found = fix.set_fields(
+                found = fix.set_fields_fix(
                     about, {field: target}, reader, f"this opens port {target} to the rule's peers"
                 )
                 yield Answer(
@@ -58,42 +60,46 @@ def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
                 )
             for number, peer in enumerate(rule.get(key) or ()):
                 with suppress(ForbiddenError):
-                    if lack := _nobody(peer, about.namespace, reader):
+                    if lack := _explain_unmatched_peer(peer, about.namespace, reader):
                         field = f"spec.{direction}[{index}].{key}[{number}]"
                         cause = f"allows nothing with {field}: {lack[0]}"
                         yield Answer(about, HINT, "PeerMatchesNothing", cause, lack[1])
-    yield from (each for each in _closed_dns(own[0], reader) if each.about == about)
+    yield from (each for each in _blocked_dns_hints(own[0], reader) if each.about == about)
 
 
-def of_pod(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def policy_hints_for_pod(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield hints on likely mistakes in the NetworkPolicies that isolate `pod`."""
     refs = {
-        each.ref: None for way in (INGRESS, EGRESS) for each in policy.isolating(pod, way, reader)
+        each.ref: None
+        for way in (INGRESS, EGRESS)
+        for each in policy.find_isolating_policies(pod, way, reader)
     }
     for ref in refs:
-        found = reader.once(("policy hints", ref), partial(_hints, ref, reader))
+        found = reader.memoize(("policy hints", ref), partial(_policy_hints, ref, reader))
         yield from (each for each in found if each.reason != "DNSDenied")
-    yield from _closed_dns(pod, reader) if refs else ()
+    yield from _blocked_dns_hints(pod, reader) if refs else ()
 
 
-def of_service(_kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+def policy_hints_for_service(_kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield hints on likely mistakes in the ingress rules that guard a Service's pods."""
     meta = obj["metadata"]
-    if reader.has_evidence and (
-        service := reader.one(SERVICE, Service, meta["name"], meta["namespace"])
+    if reader.can_fetch_evidence and (
+        service := reader.get_object(SERVICE, Service, meta["name"], meta["namespace"])
     ):
-        for _, pod, _ in islice(backends(service, reader), 1):
-            yield from (each for each in of_pod(pod, reader) if "spec.ingress" in each.cause)
+        for _, pod, _ in islice(ready_backends(service, reader), 1):
+            yield from (
+                each for each in policy_hints_for_pod(pod, reader) if "spec.ingress" in each.cause
+            )
 
 
-def _peers(rule: Json, namespace: str, reader: CachedReader) -> list[Pod]:
+def _egress_peer_pods(rule: Json, namespace: str, reader: CachedReader) -> list[Pod]:
     selectors = (
         peer["podSelector"] for peer in rule.get("to") or () if set(peer) == {"podSelector"}
     )
-    return [pod for each in selectors for pod in _selected(each, namespace, reader)]
+    return [pod for each in selectors for pod in _pods_matching_selector(each, namespace, reader)]
 
 
-def _service_ports(
+def _mistaken_service_ports(
     rule: Json, pods: Sequence[Pod], reader: CachedReader
 ) -> Iterator[tuple[str, int, int]]:
     """Yield (Service name, port, targetPort) where `rule` opens a Service's port by mistake.
@@ -102,7 +108,7 @@ def _service_ports(
     """
     opened = [each.get("port") for each in rule.get("ports") or () if "endPort" not in each]
     for pod in pods if opened else ():
-        for service in reader.all(SERVICE, Service, pod.metadata.namespace):
+        for service in reader.list_objects(SERVICE, Service, pod.metadata.namespace):
             selector = service.spec.selector
             for port in (
                 service.spec.ports
@@ -119,30 +125,36 @@ def _service_ports(
                     yield service.metadata.name, port.port, target
 
 
-def _hints(ref: Ref, reader: CachedReader) -> list[Answer]:
-    whole = reader.json(NETWORK_POLICY, ref.name, ref.namespace)
-    return list(check(NETWORK_POLICY, whole, reader)) if whole else []
+def _policy_hints(ref: Ref, reader: CachedReader) -> list[Answer]:
+    whole = reader.get_json(NETWORK_POLICY, ref.name, ref.namespace)
+    return list(check_network_policy(NETWORK_POLICY, whole, reader)) if whole else []
 
 
-def _selected(selector: Json, namespace: str, reader: CachedReader) -> list[Pod]:
+def _pods_matching_selector(selector: Json, namespace: str, reader: CachedReader) -> list[Pod]:
     matches = msgspec.convert(selector, LabelSelector).compiled().matches
-    pods = reader.all(POD, Pod, namespace)
+    pods = reader.list_objects(POD, Pod, namespace)
     return [pod for pod in pods if matches(pod.metadata.labels) and not pod.finished]
 
 
-def _nobody(peer: Json, namespace: str, reader: CachedReader) -> tuple[str, str] | None:
+def _explain_unmatched_peer(
+    peer: Json, namespace: str, reader: CachedReader
+) -> tuple[str, str] | None:
     """Return (cause, remedy) if a NetworkPolicy peer's selectors match nothing, else None."""
     pods, spaces = peer.get("podSelector"), peer.get("namespaceSelector")
     names = [namespace]
     if spaces is not None:
         matches = msgspec.convert(spaces, LabelSelector).compiled().matches
-        every = reader.all(NAMESPACE, Meta)
+        every = reader.list_objects(NAMESPACE, Meta)
         names = [each.metadata.name for each in every if matches(each.metadata.labels)]
         if not names:
             helps = f"label that namespace, or select it by {_NAME_LABEL}"
             return "its namespaceSelector matches no namespace", helps
     # The cluster's DNS has no pods here, and counts as the pods k8s-app=kube-dns.
-    if not pods or "kube-dns" in str(pods) or any(_selected(pods, name, reader) for name in names):
+    if (
+        not pods
+        or "kube-dns" in str(pods)
+        or any(_pods_matching_selector(pods, name, reader) for name in names)
+    ):
         return None
     where = f"namespace {namespace}" if spaces is None else "those namespaces"
     helps = (
@@ -151,13 +163,13 @@ def _nobody(peer: Json, namespace: str, reader: CachedReader) -> tuple[str, str]
     return f"its podSelector matches no pod in {where}", helps
 
 
-def _closed_dns(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+def _blocked_dns_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     from wherry.explain.packet.name import dns_server  # with the agent's code
 
     if not address_of(pod):
         return
-    ends = End(address_of(pod), pod), End(dns_server(reader))
-    step = policy.check(EGRESS, *ends, "UDP", 53, reader, dns=True)
+    ends = ConnectionEnd(address_of(pod), pod), ConnectionEnd(dns_server(reader))
+    step = policy.check_network_policies(EGRESS, *ends, "UDP", 53, reader, dns=True)
     if step.state == BROKEN:
         cause = f"blocks DNS for pod/{pod.metadata.name}, so no name resolves there"
         yield Answer(step.objects[0], HINT, "DNSDenied", cause, step.helps, fix=step.fix)

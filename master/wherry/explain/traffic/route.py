@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from wherry.addons.ingress.views import CONTROLLER, Class
+from wherry.addons.ingress.views import CONTROLLER, ControllerClass
 from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError
 from wherry.api.kinds import INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
@@ -16,20 +16,20 @@ from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, worst
 from wherry.explain import fix
 from wherry.explain.answer import Answer
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.status import complaints, read_status
+from wherry.explain.foreign.status import describe_bad_conditions, read_status
 from wherry.explain.observe.access_log import NGINX, WHERRY
-from wherry.explain.other import UNREPORTED, explain_any
+from wherry.explain.other import UNREPORTED, explain_any_kind
 from wherry.explain.packet import policy
-from wherry.explain.packet.ends import End, address_of
+from wherry.explain.packet.ends import ConnectionEnd, address_of
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import HTTP_ROUTE, references
+from wherry.explain.references import HTTP_ROUTE, find_references
 from wherry.explain.traffic.ingress_table import (
     AUTH_SECRET,
     OLD_CLASS,
+    find_overriding_route,
     ingress_warnings,
-    route_rival,
 )
-from wherry.explain.traffic.service import EMPTY, backends, explain_service
+from wherry.explain.traffic.service import EMPTY, explain_service, ready_backends
 from wherry.explain.views import AnyObject, Event
 from wherry.proxy.policy import isolation
 
@@ -77,12 +77,12 @@ _ROUTE_REMEDIES: Final = {
 def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
     """Say whether a controller serves an Ingress, and whether it reaches the backends."""
     meta = obj.metadata
-    whole = reader.json(INGRESS, meta.name, meta.namespace) or {}
-    told = _by_controller(explain_any(INGRESS, obj, reader), whole, reader)
-    given = _items(_field(obj.status, "loadBalancer"), "ingress")
+    whole = reader.get_json(INGRESS, meta.name, meta.namespace) or {}
+    told = _recompute_with_controller(explain_any_kind(INGRESS, obj, reader), whole, reader)
+    given = _get_dict_list(_get_field(obj.status, "loadBalancer"), "ingress")
     addresses = [each.get("ip") or each.get("hostname") or "" for each in given]
     if not addresses:
-        return _without_address(told, whole, reader)
+        return _explain_missing_address(told, whole, reader)
     if told.state == BROKEN:
         return told
     served = f"has the address {', '.join(addresses)}"
@@ -100,17 +100,17 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
     else:
         told = replace(told, cause=f"{served}, but {told.cause}")
     with suppress(ForbiddenError):
-        if because := _entrance(whole, addresses[0], reader):
+        if because := _entry_point_problems(whole, addresses[0], reader):
             return replace(told, reason="BackendNotReady", because=because)
     return told
 
 
-def _without_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+def _explain_missing_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     """Explain an Ingress that has no address. The rules of evidence add its controller's Events."""
     old_class = ingress["metadata"].get("annotations", {}).get(OLD_CLASS, "")
     named = ingress.get("spec", {}).get("ingressClassName") or old_class
     with suppress(ForbiddenError):
-        if unserved := _unserved(told.about, named, reader):
+        if unserved := _explain_missing_class(told.about, named, reader):
             cause, remedy = unserved
             return replace(
                 told,
@@ -129,7 +129,7 @@ def _without_address(told: Answer, ingress: Json, reader: CachedReader) -> Answe
     return replace(told, state=WAITING, reason="NoAddress", cause=cause, helps=helps)
 
 
-def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     """Recompute an Ingress's answer with the code of Wherry's controller, not from Events.
 
     For another controller's Ingress, `told` is returned unchanged.
@@ -149,10 +149,12 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
         cause, helps = f"ignores annotations ({message})", "remove or correct them"
         return replace(told, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
     meta = ingress["metadata"]
-    events = reader.events(
+    events = reader.events_for(
         ObjectMeta(name=meta["name"], namespace=meta["namespace"], uid=meta["uid"])
     )
-    for event in (each for each in reversed(events) if _is_unseen(each, ingress, reader)):
+    for event in (
+        each for each in reversed(events) if _is_event_only_warning(each, ingress, reader)
+    ):
         cause = f"its controller has warned within the last hour: {event.message}"
         if event.reason == "SharedHost":
             return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
@@ -160,21 +162,21 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     return told
 
 
-def _is_unseen(event: Event, ingress: Json, reader: CachedReader) -> bool:
+def _is_event_only_warning(event: Event, ingress: Json, reader: CachedReader) -> bool:
     """Tell whether an ingress controller's warning cannot be recomputed, and must be trusted.
 
     That is so if only HAProxy knows the cause, or the user may not read the objects involved.
     """
     try:
         if event.reason == "InvalidCertificate":
-            for each in (one for one in references(INGRESS, ingress) if one.kind == SECRET):
-                reader.json(SECRET, each.name, each.namespace)
+            for each in (one for one in find_references(INGRESS, ingress) if one.kind == SECRET):
+                reader.get_json(SECRET, each.name, each.namespace)
         if event.reason in ("InvalidAnnotation", "TooManyPasswords"):
             meta = ingress["metadata"]
             if name := (meta.get("annotations") or {}).get(AUTH_SECRET, "").rpartition("/")[2]:
-                reader.json(SECRET, name, meta["namespace"])
+                reader.get_json(SECRET, name, meta["namespace"])
         if event.reason in ("Conflict", "SharedHost", "Fenced"):
-            reader.raw(INGRESS)
+            reader.list_raw(INGRESS)
     except ForbiddenError:
         return True
     except BadRequestError:  # the annotation is no name
@@ -185,22 +187,26 @@ def _is_unseen(event: Event, ingress: Json, reader: CachedReader) -> bool:
 def controller_of(kind: Kind, route: Json, reader: CachedReader) -> str:
     """Return the controller of an Ingress or HTTPRoute as `access_log` names it; "" for others."""
     if kind != INGRESS:
-        names = [each.get("controllerName") for each in _items(route.get("status"), "parents")]
+        names = [
+            each.get("controllerName") for each in _get_dict_list(route.get("status"), "parents")
+        ]
         return WHERRY if any(str(each).startswith("wherry.io/") for each in names) else ""
     name = route["spec"].get("ingressClassName") or route["metadata"].get("annotations", {}).get(
         OLD_CLASS
     )
     if reader.is_wherry and ingress_warnings(route, reader) is not None:
         return WHERRY
-    found = reader.permitted(INGRESS_CLASS, Class, name) if name else None
+    found = reader.get_if_permitted(INGRESS_CLASS, ControllerClass, name) if name else None
     return _CONTROLLERS.get(found.spec.controller, "") if found else ""
 
 
-def _unserved(ingress: Ref, name: str, reader: CachedReader) -> tuple[str, Remedy] | None:
-    classes = [each.metadata for each in reader.all(INGRESS_CLASS, Meta)]
+def _explain_missing_class(
+    ingress: Ref, name: str, reader: CachedReader
+) -> tuple[str, Remedy] | None:
+    classes = [each.metadata for each in reader.list_objects(INGRESS_CLASS, Meta)]
     names = ", ".join(each.name for each in classes)
     if not classes:
-        helps = reader.advice(
+        helps = reader.choose_advice(
             "start an ingress controller; Wherry's is --enable ingress, on every master",
             "install an ingress controller",
         )
@@ -208,7 +214,7 @@ def _unserved(ingress: Ref, name: str, reader: CachedReader) -> tuple[str, Remed
     remedy = Remedy(f"set spec.ingressClassName to one of: {names}")
     if len(classes) == 1:
         notes = {"metadata": {"annotations": {OLD_CLASS: None}}} if name else {}
-        found = fix.patch(ingress, notes | {"spec": {"ingressClassName": names}}, reader)
+        found = fix.patch_fix(ingress, notes | {"spec": {"ingressClassName": names}}, reader)
         remedy = Remedy(f"set spec.ingressClassName to {names}", found)
     if not name and not any(each.annotations.get(_IS_DEFAULT) == "true" for each in classes):
         return (
@@ -223,33 +229,33 @@ def _unserved(ingress: Ref, name: str, reader: CachedReader) -> tuple[str, Remed
     return None
 
 
-def _entrance(ingress: Json, address: str, reader: CachedReader) -> tuple[Answer, ...]:
+def _entry_point_problems(ingress: Json, address: str, reader: CachedReader) -> tuple[Answer, ...]:
     """Return problems between an Ingress's `address` and its backends.
 
     Either the ingress controller's own Service has no pods, or NetworkPolicies keep the
     controller's pods from the backends.
     """
-    for entrance in reader.by(SERVICE, Service, "", _web_addresses).get(address, ())[:1]:
-        proxy = next((pod for _, pod, _ in backends(entrance, reader)), None)
+    for entrance in reader.index_by(SERVICE, Service, "", _web_addresses).get(address, ())[:1]:
+        proxy = next((pod for _, pod, _ in ready_backends(entrance, reader)), None)
         if proxy is None:
             found = explain_service(entrance, reader)
             found = replace(found, state=BROKEN) if found.reason in EMPTY else found
             return (found,) if found.state != FINE else ()
         denials = {}
-        for each in references(INGRESS, ingress):
+        for each in find_references(INGRESS, ingress):
             service = (
-                reader.one(SERVICE, Service, each.name, each.namespace)
+                reader.get_object(SERVICE, Service, each.name, each.namespace)
                 if each.kind == SERVICE
                 else None
             )
             called = (
                 b
-                for b in (backends(service, reader) if service else ())
+                for b in (ready_backends(service, reader) if service else ())
                 if each.port in (b[0].port, b[0].name)
             )
             for _, pod, port in list(called)[:1]:
-                ends = End(address_of(proxy), proxy), End(address_of(pod), pod)
-                step = policy.check(isolation.INGRESS, *ends, "TCP", port, reader)
+                ends = ConnectionEnd(address_of(proxy), proxy), ConnectionEnd(address_of(pod), pod)
+                step = policy.check_network_policies(isolation.INGRESS, *ends, "TCP", port, reader)
                 if step.state == BROKEN:
                     cause = f"blocks the ingress controller: {step.text}"
                     denials[step.objects[0]] = Answer(
@@ -266,9 +272,15 @@ def _web_addresses(service: Service) -> list[str]:
 
 def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain a route by what each parent's controller reports, or a Gateway by its listeners."""
-    told = explain_any(kind, obj, reader)
-    parts = [(f"at {_field(p.get('parentRef'), 'name')}", p) for p in _items(obj.status, "parents")]
-    parts += [(f"at listener {each.get('name')}", each) for each in _items(obj.status, "listeners")]
+    told = explain_any_kind(kind, obj, reader)
+    parts = [
+        (f"at {_get_field(p.get('parentRef'), 'name')}", p)
+        for p in _get_dict_list(obj.status, "parents")
+    ]
+    parts += [
+        (f"at listener {each.get('name')}", each)
+        for each in _get_dict_list(obj.status, "listeners")
+    ]
     for where, part in parts:
         conditions = AnyObject(status=part).conditions
         report = read_status(AnyObject(status=part), reader.now)
@@ -276,7 +288,7 @@ def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
             helps = next(
                 (_ROUTE_REMEDIES[c.reason] for c in conditions if c.reason in _ROUTE_REMEDIES), ""
             )
-            cause = f"is not accepted {where}: {'; '.join(complaints(conditions))}"
+            cause = f"is not accepted {where}: {'; '.join(describe_bad_conditions(conditions))}"
             return replace(
                 told,
                 state=worst(report.state, told.state),
@@ -288,7 +300,7 @@ def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
         told = replace(told, state=FINE, reason="Ready", cause="is accepted")
     if told.state != FINE or obj.conditions:
         return told
-    if parts and kind == HTTP_ROUTE and (rival := route_rival(obj.metadata, reader)):
+    if parts and kind == HTTP_ROUTE and (rival := find_overriding_route(obj.metadata, reader)):
         cause = f"is accepted, but loses requests: {rival[0]!r} is served by {rival[1]}"
         helps = "change spec.hostnames or the rule's matches, or delete one of the two"
         return replace(told, state=BROKEN, reason="Conflict", cause=cause, helps=helps)
@@ -306,11 +318,11 @@ def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     )
 
 
-def _field(value: Any, name: str) -> Any:
+def _get_field(value: Any, name: str) -> Any:
     return value.get(name) if isinstance(value, dict) else None
 
 
-def _items(value: Any, name: str) -> list[Json]:
+def _get_dict_list(value: Any, name: str) -> list[Json]:
     """Return the dicts in the list `value[name]`; empty if `value` has another shape."""
-    found = _field(value, name)
+    found = _get_field(value, name)
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []

@@ -23,22 +23,27 @@ from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Fi
 from wherry.controllers.views import DaemonSet, Deployment, StatefulSet
 from wherry.dns.address import parse_address
 from wherry.explain import fix
-from wherry.explain.answer import Answer, Table
+from wherry.explain.answer import Answer, DetailTable
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.actors import foreign_policy
-from wherry.explain.foreign.events import RECENT_S, quoted, seen_at, standing_warnings
-from wherry.explain.foreign.rules import weigh
+from wherry.explain.foreign.events import (
+    RECENT_S,
+    last_seen_time,
+    quote_events,
+    unresolved_warnings,
+)
+from wherry.explain.foreign.rules import apply_evidence_rules
 from wherry.explain.observe import sockets
-from wherry.explain.owners import owners
+from wherry.explain.owners import owner_chain
 from wherry.explain.packet import policy
-from wherry.explain.reader import CachedReader, Unknown
+from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.traffic import selector as selectors
 from wherry.explain.views import Pod, Workload
 from wherry.explain.workloads.workload import (
-    causes,
     explain_daemon_set,
     explain_deployment,
     explain_stateful_set,
+    explain_unhealthy_pods,
 )
 from wherry.proxy.policy.isolation import INGRESS
 
@@ -76,40 +81,62 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
         (
             address,
             "no" if endpoint.conditions.ready is False else "yes",
-            _target(endpoint.target_ref),
+            _target_ref_name(endpoint.target_ref),
         )
         for each in slices
         for endpoint in each.endpoints
         for address in endpoint.addresses
     ]
-    details = (Table("ENDPOINTS", ("ADDRESS", "READY", "POD"), rows),) if rows else ()
+    details = (DetailTable("ENDPOINTS", ("ADDRESS", "READY", "POD"), rows),) if rows else ()
     ready = sum(row[1] == "yes" for row in rows)
-    answer = _with_endpoints(service, ready, reader) if ready else _leads_nowhere(service, reader)
-    answer = weigh(replace(answer, details=details), reader)
-    return _with_warning(answer, service, reader) if answer.reason == "Ready" else answer
+    answer = (
+        _explain_with_endpoints(service, ready, reader)
+        if ready
+        else _explain_no_backends(service, reader)
+    )
+    answer = apply_evidence_rules(replace(answer, details=details), reader)
+    return (
+        _with_load_balancer_warning(answer, service, reader) if answer.reason == "Ready" else answer
+    )
 
 
-def _with_warning(answer: Answer, service: Service, reader: CachedReader) -> Answer:
+def _with_load_balancer_warning(answer: Answer, service: Service, reader: CachedReader) -> Answer:
     """Make a hint of a load balancer that has an address, and whose controller now fails."""
-    events = reader.events(service.metadata) if service.spec.type == "LoadBalancer" else ()
-    if warnings := [e for e in standing_warnings(events) if seen_at(e) > reader.now - RECENT_S]:
-        cause = f"{answer.cause}, but {quoted(warnings)}"
+    events = reader.events_for(service.metadata) if service.spec.type == "LoadBalancer" else ()
+    if warnings := [
+        e for e in unresolved_warnings(events) if last_seen_time(e) > reader.now - RECENT_S
+    ]:
+        cause = f"{answer.cause}, but {quote_events(warnings)}"
         return replace(answer, state=HINT, reason="ConditionFailed", cause=cause)
     return answer
 
 
-def _with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answer:
+def _explain_with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answer:
     about = Ref.of(SERVICE, service.metadata)
-    if unserved := _port_without_endpoints(service, reader):
+    if unserved := _explain_unmatched_port(service, reader):
         return unserved
-    heard: Answer | Unknown | None = Unknown()
+    heard: Answer | UnavailableEvidence | None = UnavailableEvidence()
     with suppress(ForbiddenError):
-        found = list(backends(service, reader))
-        heard = _unheard(service, found, reader)
-        guess = _undeclared(service, found, reader) if isinstance(heard, Unknown) else heard
-        mixed = selectors.mixed(service, _samples(found), reader) if reader.has_evidence else None
+        found = list(ready_backends(service, reader))
+        heard = _explain_not_listening(service, found, reader)
+        guess = (
+            _undeclared_port_hint(service, found, reader)
+            if isinstance(heard, UnavailableEvidence)
+            else heard
+        )
+        mixed = (
+            selectors.mixed_workloads_hint(service, _one_pod_per_controller(found), reader)
+            if reader.can_fetch_evidence
+            else None
+        )
         dead_ends = filter(
-            None, (guess, _isolated(about, found, reader), mixed, _local(service, found, reader))
+            None,
+            (
+                guess,
+                _explain_blocked_by_policy(about, found, reader),
+                mixed,
+                _local_traffic_policy_hint(service, found, reader),
+            ),
         )
         if dead_end := max(dead_ends, key=lambda each: SEVERITY.index(each.state), default=None):
             return dead_end
@@ -118,19 +145,19 @@ def _with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answe
             cause = f"is headless, so port {port.port} is not translated to targetPort {port.target_port}"
             helps = f"connect to port {port.target_port}, or use a Service that has a cluster IP"
             return Answer(about, HINT, "SuspiciousSetting", cause, helps)
-    if waits := _without_address(service, reader):
+    if waits := _explain_pending_address(service, reader):
         return replace(waits, cause=f"has ready endpoints, but {waits.cause}")
     ports = {
         f"{port.port}" for each in slices_of(service, reader) for port in each.ports if port.port
     }
     to = f", port {', '.join(sorted(ports))}" if ports else ""
-    cause = f"has {ready} ready endpoint{'s' if ready > 1 else ''}{to}{_mixed(service, reader)}"
-    why = heard.why if isinstance(heard, Unknown) else ""
+    cause = f"has {ready} ready endpoint{'s' if ready > 1 else ''}{to}{_describe_mixed_workloads(service, reader)}"
+    why = heard.why if isinstance(heard, UnavailableEvidence) else ""
     unchecked = (f"whether its pods listen there ({why})",) if why else ()
     return Answer(about, FINE, "Ready", cause, unchecked=unchecked)
 
 
-def _port_without_endpoints(service: Service, reader: CachedReader) -> Answer | None:
+def _explain_unmatched_port(service: Service, reader: CachedReader) -> Answer | None:
     """Explain a Service port that no port of its EndpointSlices matches by name."""
     slices = [one for one in slices_of(service, reader) if one.endpoints]
     names = {port.name or "" for one in slices for port in one.ports if port.port}
@@ -146,11 +173,11 @@ def _port_without_endpoints(service: Service, reader: CachedReader) -> Answer | 
         return None  # the controller has not seen the new port yet
     cause += f"no container has a port named {port.target_port} (targetPort)"
     state: State = BROKEN if len(lacking) == len(service.spec.ports) else HINT
-    remedy = _named_port(service, port, selectors.selected(service, reader), reader)
+    remedy = _named_port_remedy(service, port, selectors.selected_pods(service, reader), reader)
     return Answer(about, state, "TargetPortNotFound", cause, remedy.text, fix=remedy.fix)
 
 
-def _named_port(
+def _named_port_remedy(
     service: Service, port: ServicePort, pods: Sequence[Pod], reader: CachedReader
 ) -> Remedy:
     """Return the remedy for a `targetPort` whose name no container has."""
@@ -158,21 +185,25 @@ def _named_port(
     if len(have) == 1 and len(service.spec.ports) == 1:
         (meant,) = have
         return Remedy(
-            f"set targetPort to {meant}", _set_port(service, port, "targetPort", meant, reader)
+            f"set targetPort to {meant}", _set_port_fix(service, port, "targetPort", meant, reader)
         )
     return Remedy("correct targetPort, or name the port in the pod template")
 
 
-def _set_port(
+def _set_port_fix(
     service: Service, port: ServicePort, field: str, value: object, reader: CachedReader
 ) -> Fix | None:
     meta = service.metadata
-    whole = reader.one(SERVICE, Service, meta.name, meta.namespace) or service  # with all its ports
+    whole = (
+        reader.get_object(SERVICE, Service, meta.name, meta.namespace) or service
+    )  # with all its ports
     at = f"spec.ports[{whole.spec.ports.index(port)}].{field}"
-    return fix.set_fields(Ref.of(SERVICE, service.metadata), {at: value}, reader)
+    return fix.set_fields_fix(Ref.of(SERVICE, service.metadata), {at: value}, reader)
 
 
-def _local(service: Service, found: Sequence[Backend], reader: CachedReader) -> Answer | None:
+def _local_traffic_policy_hint(
+    service: Service, found: Sequence[Backend], reader: CachedReader
+) -> Answer | None:
     """Return a hint if a traffic policy Local drops what arrives at nodes without one of the pods."""
     spec, about = service.spec, Ref.of(SERVICE, service.metadata)
     is_external = spec.type == "NodePort" and spec.external_traffic_policy == "Local"
@@ -180,7 +211,9 @@ def _local(service: Service, found: Sequence[Backend], reader: CachedReader) -> 
         return None
     with_pod = {pod.spec.node_name for _, pod, _ in found}
     owner = found[0][1].metadata.controller
-    without = [n.metadata.name for n in reader.all(NODE, Meta) if n.metadata.name not in with_pod]
+    without = [
+        n.metadata.name for n in reader.list_objects(NODE, Meta) if n.metadata.name not in with_pod
+    ]
     if not without or (owner and owner.kind == DAEMON_SET.kind):
         return None
     field = "externalTrafficPolicy" if is_external else "internalTrafficPolicy"
@@ -192,20 +225,25 @@ def _local(service: Service, found: Sequence[Backend], reader: CachedReader) -> 
         "NoLocalEndpoints",
         cause,
         f"if clients use those nodes, set spec.{field} to Cluster",
-        fix=fix.patch(about, {"spec": {field: "Cluster"}}, reader, caution=caution),
+        fix=fix.patch_fix(about, {"spec": {field: "Cluster"}}, reader, caution=caution),
     )
 
 
-def _mixed(service: Service, reader: CachedReader) -> str:
+def _describe_mixed_workloads(service: Service, reader: CachedReader) -> str:
     """Return a phrase that names the workloads that a Service selects, if several; else "".
 
     Several workloads mean a canary, or a selector that is too wide.
     """
-    if not reader.has_evidence:  # nobody reads this answer
+    if not reader.can_fetch_evidence:  # nobody reads this answer
         return ""
     with suppress(ForbiddenError):
-        pods = (Ref.of(POD, pod.metadata) for pod in _samples(list(backends(service, reader))))
-        names = sorted({str(each) for pod in pods for each in [pod, *owners(pod, reader)][-1:]})
+        pods = (
+            Ref.of(POD, pod.metadata)
+            for pod in _one_pod_per_controller(list(ready_backends(service, reader)))
+        )
+        names = sorted(
+            {str(each) for pod in pods for each in [pod, *owner_chain(pod, reader)][-1:]}
+        )
         if len(names) > 1 and not all(name.startswith("pod/") for name in names):
             return f"; its selector matches {' and '.join(names)}"
     return ""
@@ -213,10 +251,14 @@ def _mixed(service: Service, reader: CachedReader) -> str:
 
 def sampled_pods(service: Service, reader: CachedReader) -> list[Pod]:
     """Return the pods whose sockets are compared with a Service's ports."""
-    return [] if service.spec.cluster_ip == "None" else _samples(list(backends(service, reader)))
+    return (
+        []
+        if service.spec.cluster_ip == "None"
+        else _one_pod_per_controller(list(ready_backends(service, reader)))
+    )
 
 
-def _samples(found: Sequence[Backend]) -> list[Pod]:
+def _one_pod_per_controller(found: Sequence[Backend]) -> list[Pod]:
     """Pick the oldest backend pod of each controller, since its pods listen on the same ports."""
     by_controller: dict[str, Pod] = {}
     for _, pod, _ in sorted(found, key=lambda each: each[1].metadata.creation_timestamp or ""):
@@ -224,23 +266,27 @@ def _samples(found: Sequence[Backend]) -> list[Pod]:
     return list(by_controller.values())[:_MAX_SAMPLES]
 
 
-def _unheard(
+def _explain_not_listening(
     service: Service, found: Sequence[Backend], reader: CachedReader
-) -> Answer | Unknown | None:
+) -> Answer | UnavailableEvidence | None:
     """Return a NotListening answer if a Service's backend does not listen on `targetPort`.
 
-    Return None if all sampled pods listen, and `Unknown` if their sockets cannot be read.
+    Return None if all sampled pods listen, and `UnavailableEvidence` if their sockets cannot be read.
     """
-    if not reader.has_evidence or service.spec.cluster_ip == "None":  # its ports are a formality
-        return Unknown()
-    samples, unknown = _samples(found), None
-    deaf: list[tuple[ServicePort, Pod, int, sockets.Deaf]] = []
+    if (
+        not reader.can_fetch_evidence or service.spec.cluster_ip == "None"
+    ):  # its ports are a formality
+        return UnavailableEvidence()
+    samples, unknown = _one_pod_per_controller(found), None
+    deaf: list[tuple[ServicePort, Pod, int, sockets.NotListening]] = []
     hearing: list[tuple[ServicePort, Pod]] = []
     for port, pod, number in (each for each in found if any(each[1] is one for one in samples)):
         listening = sockets.sockets_of(pod, reader)
-        if isinstance(listening, Unknown):
+        if isinstance(listening, UnavailableEvidence):
             unknown = listening
-        elif why := sockets.deafness(pod, number, port.protocol, "targetPort", listening, reader):
+        elif why := sockets.explain_not_listening(
+            pod, number, port.protocol, "targetPort", listening, reader
+        ):
             deaf.append((port, pod, number, why))
         else:
             hearing.append((port, pod))
@@ -250,13 +296,17 @@ def _unheard(
     state, ref = why.state, Ref.of(POD, pod.metadata)
     remedy = Remedy(why.helps)
     if others := [each for served, each in hearing if served is port]:
-        remedy = selectors.narrowed(service, others, [each[1] for each in deaf], reader)
+        remedy = selectors.narrow_selector_remedy(
+            service, others, [each[1] for each in deaf], reader
+        )
         ref_text = f"{ref}, which its selector also matches,"
     else:
         ref_text = str(ref)
         if why.protocol:
-            remedy = Remedy(why.helps, _set_port(service, port, "protocol", why.protocol, reader))
-        elif why.elsewhere and (hearing or _is_spare(service, pod, number, why.port, reader)):
+            remedy = Remedy(
+                why.helps, _set_port_fix(service, port, "protocol", why.protocol, reader)
+            )
+        elif why.elsewhere and (hearing or _is_spare_port(service, pod, number, why.port, reader)):
             state = HINT  # charts list ports of features that are off
             taken = {n for p, _, n in found if p is not port}
             remedy = Remedy(
@@ -265,7 +315,7 @@ def _unheard(
             if hearing and why.port and why.port not in taken:
                 remedy = Remedy(why.helps)
         elif why.port:
-            remedy = Remedy(why.helps, _set_port(service, port, "targetPort", why.port, reader))
+            remedy = Remedy(why.helps, _set_port_fix(service, port, "targetPort", why.port, reader))
     cause = (
         f"sends port {port.port} to targetPort {number}/{port.protocol}, but {ref_text} {why.text}"
     )
@@ -273,7 +323,9 @@ def _unheard(
     return Answer(about, state, "NotListening", cause, remedy.text, fix=remedy.fix)
 
 
-def _is_spare(service: Service, pod: Pod, number: int, working: int, reader: CachedReader) -> bool:
+def _is_spare_port(
+    service: Service, pod: Pod, number: int, working: int, reader: CachedReader
+) -> bool:
     """Tell whether `pod` declares port `number` beside a working one, which another Service serves."""
     declared_ports = {each.container_port for each in pod.ports}
     is_metrics = (
@@ -281,18 +333,18 @@ def _is_spare(service: Service, pod: Pod, number: int, working: int, reader: Cac
     )
     if not (is_metrics or (number in declared_ports and len(declared_ports) > 1)):
         return False
-    others = reader.all(SERVICE, Service, service.metadata.namespace)
+    others = reader.list_objects(SERVICE, Service, service.metadata.namespace)
     served = (
         n
         for each in others
         if each.metadata != service.metadata
-        for _, p, n in backends(each, reader)
+        for _, p, n in ready_backends(each, reader)
         if p is pod
     )
     return any(n == working or (not working and n != number) for n in served)
 
 
-def _leads_nowhere(service: Service, reader: CachedReader) -> Answer:
+def _explain_no_backends(service: Service, reader: CachedReader) -> Answer:
     about, spec = Ref.of(SERVICE, service.metadata), service.spec
     if service.metadata.key in _WITHOUT_PODS and not spec.selector:
         return Answer(about, FINE, "Ready", _WITHOUT_PODS[service.metadata.key])
@@ -308,13 +360,13 @@ def _leads_nowhere(service: Service, reader: CachedReader) -> Answer:
             "has no selector and no endpoints",
             "give it a selector, or create an EndpointSlice for it",
         )
-    answer = _without_endpoints(service, spec.selector, reader)
-    if waits := _without_address(service, reader):
+    answer = _explain_no_endpoints(service, spec.selector, reader)
+    if waits := _explain_pending_address(service, reader):
         answer = replace(answer, because=(*answer.because, waits))
     return answer
 
 
-def _without_address(service: Service, reader: CachedReader) -> Answer | None:
+def _explain_pending_address(service: Service, reader: CachedReader) -> Answer | None:
     """Explain a LoadBalancer Service that waits for its address; None if it does not wait."""
     if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
         return None
@@ -330,13 +382,15 @@ def _without_address(service: Service, reader: CachedReader) -> Answer | None:
         helps += f", or use its node port {', '.join(ports)} on any node's address"
     about, cause = Ref.of(SERVICE, service.metadata), f"has no external address: {why}"
     own = (
-        (reader.json(SERVICE, about.name, about.namespace) or {}).get("spec", {}).get("externalIPs")
+        (reader.get_json(SERVICE, about.name, about.namespace) or {})
+        .get("spec", {})
+        .get("externalIPs")
     )
     answer = Answer(
         about, HINT if own and not refusal else BROKEN, "NoExternalAddress", cause, helps
     )
     # Wherry's own controller says in the condition what it says in its Event.
-    return replace(answer, is_weighed=True) if refusal else weigh(answer, reader)
+    return replace(answer, is_weighed=True) if refusal else apply_evidence_rules(answer, reader)
 
 
 def _load_balancer_advice(service: Service, reader: CachedReader) -> str:
@@ -345,34 +399,36 @@ def _load_balancer_advice(service: Service, reader: CachedReader) -> str:
     if service.spec.load_balancer_class or service.metadata.finalizers:
         return "check that its load balancer's controller runs, and its log"
     with suppress(ForbiddenError):
-        clouds = {node.spec.provider_id.partition(":")[0] for node in reader.all(NODE, Node)}
+        clouds = {
+            node.spec.provider_id.partition(":")[0] for node in reader.list_objects(NODE, Node)
+        }
         if clouds <= _NO_CLOUD:
             return "install a load balancer, such as MetalLB"
     return "check that the cluster has a controller for load balancers, and its log"
 
 
-def _target(ref: object) -> str:
+def _target_ref_name(ref: object) -> str:
     return str(getattr(ref, "name", "") or "-")
 
 
-def _without_endpoints(
+def _explain_no_endpoints(
     service: Service, selector: Mapping[str, str], reader: CachedReader
 ) -> Answer:
     meta = service.metadata
     about = Ref.of(SERVICE, meta)
-    pods = selectors.selected(service, reader)
-    for owner in () if pods else _workloads(meta.namespace, selector, reader):
-        cause = f"has no endpoints, because {owner.subject} has no pods"
+    pods = selectors.selected_pods(service, reader)
+    for owner in () if pods else _explain_matching_workloads(meta.namespace, selector, reader):
+        cause = f"has no endpoints, because {owner.kubectl_name} has no pods"
         return Answer(about, FINE, "NoEndpoints", cause, because=(owner,))
     if not pods:
-        return _without_pods(service, selector, reader)
+        return _explain_no_matching_pods(service, selector, reader)
     ready = [pod for pod in pods if pod.ready and not pod.metadata.deleting]
     if ready:
         named = {str(p.target_port) for p in service.spec.ports if isinstance(p.target_port, str)}
         have = {port.name for pod in ready for c in pod.spec.containers for port in c.ports}
         missing = sorted(named - have)
         if missing:
-            remedy = _named_port(service, service.spec.ports[0], ready, reader)
+            remedy = _named_port_remedy(service, service.spec.ports[0], ready, reader)
             return Answer(
                 about,
                 BROKEN,
@@ -396,24 +452,32 @@ def _without_endpoints(
         f"has no ready endpoints, because {'none of its pods' if len(pods) > 1 else 'its only pod'} "
         f"{'is' if len(pods) > 1 else 'is not'} ready",
         next="the EndpointSlice controller adds pods as soon as they are ready",
-        because=causes(pods, reader),
+        because=explain_unhealthy_pods(pods, reader),
     )
 
 
-def _without_pods(service: Service, selector: Mapping[str, str], reader: CachedReader) -> Answer:
+def _explain_no_matching_pods(
+    service: Service, selector: Mapping[str, str], reader: CachedReader
+) -> Answer:
     """Explain a selector that matches no pod. It is a fault if it seems meant for a pod that exists."""
-    meta, wanted = service.metadata, selectors.listed(selector)
+    meta, wanted = service.metadata, selectors.format_labels(selector)
     about = Ref.of(SERVICE, meta)
-    living = [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
-    unserved = _unserved(living, meta.namespace, reader)
-    meant = selectors.nearest(service, unserved) or selectors.with_port(service, unserved)
-    near = meant or selectors.nearest(service, living) or selectors.other_labels(unserved)
+    living = [pod for pod in reader.list_objects(POD, Pod, meta.namespace) if not pod.finished]
+    unserved = _pods_without_service(living, meta.namespace, reader)
+    meant = selectors.find_near_label_match(
+        service, unserved
+    ) or selectors.find_pod_with_target_port(service, unserved)
+    near = (
+        meant
+        or selectors.find_near_label_match(service, living)
+        or selectors.find_unselected_pod(unserved)
+    )
     remedy = Remedy("set spec.selector to the labels of its pods, or create the pods")
-    if selectors.may_be_spare(service, living):
+    if selectors.may_be_empty_on_purpose(service, living):
         meant = near = None
         remedy = Remedy("nothing is needed if no such pod is meant to run now")
     if meant and meant.selector:
-        remedy = selectors.change_to(service, meant.selector, reader)
+        remedy = selectors.change_selector_remedy(service, meant.selector, reader)
     return Answer(
         about,
         BROKEN if meant else HINT,
@@ -426,51 +490,55 @@ def _without_pods(service: Service, selector: Mapping[str, str], reader: CachedR
     )
 
 
-def _unserved(pods: Sequence[Pod], namespace: str, reader: CachedReader) -> list[Pod]:
+def _pods_without_service(pods: Sequence[Pod], namespace: str, reader: CachedReader) -> list[Pod]:
     """Return those `pods` that are no Service's endpoint, and so may be a selector's aim."""
-    return reader.once(
+    return reader.memoize(
         ("unserved", namespace),
-        lambda: [pod for pod in pods if pod.metadata.name not in _served(namespace, reader)],
+        lambda: [
+            pod for pod in pods if pod.metadata.name not in _endpoint_pod_names(namespace, reader)
+        ],
     )
 
 
-def _served(namespace: str, reader: CachedReader) -> set[str]:
-    def names() -> set[str]:
-        slices = reader.all(ENDPOINT_SLICE, EndpointSlice, namespace)
-        return {_target(each.target_ref) for one in slices for each in one.endpoints}
+def _endpoint_pod_names(namespace: str, reader: CachedReader) -> set[str]:
+    def collect_names() -> set[str]:
+        slices = reader.list_objects(ENDPOINT_SLICE, EndpointSlice, namespace)
+        return {_target_ref_name(each.target_ref) for one in slices for each in one.endpoints}
 
-    return reader.once(("served", namespace), names)
+    return reader.memoize(("served", namespace), collect_names)
 
 
-def _workloads(
+def _explain_matching_workloads(
     namespace: str, selector: Mapping[str, str], reader: CachedReader
 ) -> Iterator[Answer]:
     """Explain the workloads whose pods the selector would match."""
     for kind, view, explain in _WORKLOADS:
         with suppress(ForbiddenError):
-            for each in reader.all(kind, Workload, namespace):
+            for each in reader.list_objects(kind, Workload, namespace):
                 if selector.items() <= each.spec.template.metadata.labels.items():
-                    whole = reader.one(kind, view, each.metadata.name, namespace)
-                    yield weigh(explain(whole, reader), reader)
+                    whole = reader.get_object(kind, view, each.metadata.name, namespace)
+                    yield apply_evidence_rules(explain(whole, reader), reader)
 
 
 def slices_of(service: Service, reader: CachedReader) -> Sequence[EndpointSlice]:
     """Return the EndpointSlices of a Service."""
     meta = service.metadata
-    return reader.by(ENDPOINT_SLICE, EndpointSlice, meta.namespace, _service).get(meta.name, ())
+    return reader.index_by(ENDPOINT_SLICE, EndpointSlice, meta.namespace, _service_name_key).get(
+        meta.name, ()
+    )
 
 
-def _service(one: EndpointSlice) -> tuple[str]:
+def _service_name_key(one: EndpointSlice) -> tuple[str]:
     return (one.metadata.labels.get(SERVICE_NAME_LABEL, ""),)
 
 
-def _name(pod: Pod) -> tuple[str]:
+def _pod_name_key(pod: Pod) -> tuple[str]:
     return (pod.metadata.name,)
 
 
-def backends(service: Service, reader: CachedReader) -> Iterator[Backend]:
+def ready_backends(service: Service, reader: CachedReader) -> Iterator[Backend]:
     """Yield (Service port, ready pod, target port number) for each of a Service's endpoints."""
-    pods = reader.by(POD, Pod, service.metadata.namespace, _name)
+    pods = reader.index_by(POD, Pod, service.metadata.namespace, _pod_name_key)
     for port in service.spec.ports:
         for one in slices_of(service, reader):
             numbers = [p.port for p in one.ports if p.port and (p.name or "") == port.name]
@@ -494,7 +562,7 @@ def lacks_port(pod: Pod, port: int, protocol: str, reader: CachedReader) -> bool
         return False
     if not pod.spec.containers or not pod.spec.containers[0].ports:
         return False
-    whole = reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {
+    whole = reader.get_json(POD, pod.metadata.name, pod.metadata.namespace) or {
         "spec": {"containers": []}
     }
     return protocol != "TCP" or not any(
@@ -505,29 +573,35 @@ def lacks_port(pod: Pod, port: int, protocol: str, reader: CachedReader) -> bool
     )
 
 
-def declared(pod: Pod) -> str:
+def format_declared_ports(pod: Pod) -> str:
     """Return a pod's ports as `8080/TCP, 9090/TCP`."""
     return ", ".join(f"{p.container_port}/{p.protocol}" for p in pod.ports)
 
 
-def _undeclared(service: Service, found: Sequence[Backend], reader: CachedReader) -> Answer | None:
+def _undeclared_port_hint(
+    service: Service, found: Sequence[Backend], reader: CachedReader
+) -> Answer | None:
     """Return a hint if a backend pod declares other ports than the Service's `targetPort`.
 
     It is a guess, for when the pods' real sockets are not known.
     """
-    samples = _samples(found) if service.spec.cluster_ip != "None" else []
+    samples = _one_pod_per_controller(found) if service.spec.cluster_ip != "None" else []
     for port, pod, number in (each for each in found if any(each[1] is one for one in samples)):
         if lacks_port(pod, number, port.protocol, reader):
-            return _wrong_port(service, port, pod, number, reader)
+            return _explain_wrong_target_port(service, port, pod, number, reader)
     return None
 
 
-def _isolated(about: Ref, found: Sequence[Backend], reader: CachedReader) -> Answer | None:
+def _explain_blocked_by_policy(
+    about: Ref, found: Sequence[Backend], reader: CachedReader
+) -> Answer | None:
     """Return an answer if NetworkPolicies block ingress to all of a Service's backends."""
-    isolating: list[policy.Isolating] = []
+    isolating: list[policy.IsolatingPolicy] = []
     for port, pod, number in found:
-        isolating = policy.isolating(pod, INGRESS, reader)
-        if not isolating or any(each.opens(port.protocol, number) for each in isolating):
+        isolating = policy.find_isolating_policies(pod, INGRESS, reader)
+        if not isolating or any(
+            each.rules_allowing_port(port.protocol, number) for each in isolating
+        ):
             return None
     if not isolating:
         return None
@@ -546,13 +620,13 @@ def _isolated(about: Ref, found: Sequence[Backend], reader: CachedReader) -> Ans
     )
 
 
-def _wrong_port(
+def _explain_wrong_target_port(
     service: Service, port: ServicePort, pod: Pod, number: int, reader: CachedReader
 ) -> Answer:
     meta, selector = service.metadata, service.spec.selector or {}
     cause = (
         f"sends port {port.port} to targetPort {number}/{port.protocol}, which no container of "
-        f"pod/{pod.metadata.name} declares: it has {declared(pod)}"
+        f"pod/{pod.metadata.name} declares: it has {format_declared_ports(pod)}"
     )
     helps = "correct targetPort, or declare the port in the container if the program listens there"
     found = None
@@ -561,17 +635,17 @@ def _wrong_port(
         and (only := pod.ports[0]).container_port != number
     ):
         helps = f"if the program listens on the port that it declares, set targetPort to {only.container_port}"
-        found = _set_port(service, port, "targetPort", only.container_port, reader)
+        found = _set_port_fix(service, port, "targetPort", only.container_port, reader)
     for protocol in (p.protocol for p in pod.ports if p.container_port == number):
         helps = f"set the protocol of the Service's port to {protocol}"
-    for other in reader.all(POD, Pod, meta.namespace) if selector else ():
+    for other in reader.list_objects(POD, Pod, meta.namespace) if selector else ():
         theirs = {key: other.metadata.labels.get(key) for key in selector}
         if (
             meta.name in theirs.values()
             and theirs != selector
             and any(p.container_port == number for p in other.ports)
         ):
-            helps = f"correct the selector ({selectors.listed(selector)}): pod/{other.metadata.name} has that port, and {selectors.listed(theirs)}"
+            helps = f"correct the selector ({selectors.format_labels(selector)}): pod/{other.metadata.name} has that port, and {selectors.format_labels(theirs)}"
             found = None
             break
     return Answer(Ref.of(SERVICE, meta), HINT, "PortNotDeclared", cause, helps, fix=found)

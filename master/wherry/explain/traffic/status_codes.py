@@ -24,11 +24,11 @@ from wherry.explain import fix
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.fix import Remedy
 from wherry.explain.observe import access_log, output
-from wherry.explain.observe.access_log import Request
-from wherry.explain.observe.running import clue_for, logged_errors, written_at
-from wherry.explain.reader import CachedReader, Unknown
-from wherry.explain.references import references
-from wherry.explain.traffic.service import backends
+from wherry.explain.observe.access_log import LoggedRequest
+from wherry.explain.observe.running import clue_for, last_write_time, logged_errors
+from wherry.explain.reader import CachedReader, UnavailableEvidence
+from wherry.explain.references import find_references
+from wherry.explain.traffic.service import ready_backends
 from wherry.explain.views import Pod
 
 _ENOUGH: Final = 3
@@ -74,25 +74,33 @@ class _Backend:
         return named or (port.target_port or port.port) in (443, 8443)
 
 
-def with_requests(answer: Answer, whole: Json, controller: str, reader: CachedReader) -> Answer:
+def with_request_findings(
+    answer: Answer, whole: Json, controller: str, reader: CachedReader
+) -> Answer:
     """Add what a route's requests and annotations show; `controller` is one of `access_log`'s."""
-    route = _Route(answer.about, whole, reader)
-    log = access_log.log_of(controller, reader) if controller else Unknown(_OTHER)
-    own, unrouted = ([], []) if isinstance(log, Unknown) else route.requests(controller, log)
-    span = _PART if isinstance(log, access_log.Log) and log.is_cut else _WHOLE
+    route = _RouteDiagnoser(answer.about, whole, reader)
+    log = (
+        access_log.get_access_log(controller, reader) if controller else UnavailableEvidence(_OTHER)
+    )
+    own, unrouted = (
+        ([], [])
+        if isinstance(log, UnavailableEvidence)
+        else route.matching_requests(controller, log)
+    )
+    span = _PART if isinstance(log, access_log.AccessLog) and log.is_cut else _WHOLE
     none = f"no request since its last change or in {span}: send one"
     if own:
-        seen = f"{_counted(own)} in {span}"
+        seen = f"{_format_status_counts(own)} in {span}"
         answer = replace(answer, evidence=(*answer.evidence, Evidence("requests", seen)))
-    elif why := log.why if isinstance(log, Unknown) else none:
+    elif why := log.why if isinstance(log, UnavailableEvidence) else none:
         answer = replace(answer, unchecked=(*answer.unchecked, f"what it answers ({why})"))
-    found = [*route.failures(own), *route.without_rule(unrouted, own)]
+    found = [*route.failure_findings(own), *route.unrouted_request_hints(unrouted, own)]
     if (
         controller
         and all(each.reason == "NoMatchingRule" and not each.fix for each in found)
         and answer.about.kind == k.INGRESS
     ):
-        found = list(route.suspicious(own)) or found
+        found = list(route.suspicious_annotation_hints(own)) or found
     if not found:
         return answer
     reason = found[0].reason if answer.state == FINE else answer.reason
@@ -104,7 +112,7 @@ _WHOLE: Final = f"the last {access_log.SPAN_S // 60} minutes"
 _PART: Final = f"the part of the access log that was read, at most {access_log.LINES} lines a pod"
 
 
-def _counted(requests: Sequence[Request]) -> str:
+def _format_status_counts(requests: Sequence[LoggedRequest]) -> str:
     counts = Counter((each.status, each.by_pod) for each in requests).most_common(4)
     return ", ".join(
         f"{count} x {status} from {'its pods' if by_pod else 'the ingress controller'}"
@@ -112,7 +120,7 @@ def _counted(requests: Sequence[Request]) -> str:
     )
 
 
-class _Route:
+class _RouteDiagnoser:
     def __init__(self, ref: Ref, whole: Json, reader: CachedReader) -> None:
         self._ref = ref
         self._whole = whole
@@ -121,21 +129,25 @@ class _Route:
         self._backends = list(self._read_backends())
 
     def _read_backends(self) -> Iterator[_Backend]:
-        for each in (r for r in references(self._ref.kind, self._whole) if r.kind == k.SERVICE):
+        for each in (
+            r for r in find_references(self._ref.kind, self._whole) if r.kind == k.SERVICE
+        ):
             with suppress(ForbiddenError, BadRequestError):
-                service = self._reader.one(k.SERVICE, Service, each.name, each.namespace)
+                service = self._reader.get_object(k.SERVICE, Service, each.name, each.namespace)
                 if service is None:
                     continue
                 at = re.match(r"spec\.rules\[(\d+)\]\.http\.paths\[(\d+)\]", each.field)
                 rules = self._whole["spec"].get("rules")
                 rule = rules[int(at[1])]["http"]["paths"][int(at[2])] if at else {}
                 for port in (p for p in service.spec.ports if each.port in (p.port, p.name)):
-                    pods = [pod for p, pod, _ in backends(service, self._reader) if p is port]
+                    pods = [pod for p, pod, _ in ready_backends(service, self._reader) if p is port]
                     yield _Backend(at[0] if at else "", rule, service, port, pods)
 
-    def requests(self, controller: str, log: access_log.Log) -> tuple[list[Request], list[Request]]:
+    def matching_requests(
+        self, controller: str, log: access_log.AccessLog
+    ) -> tuple[list[LoggedRequest], list[LoggedRequest]]:
         """Return the route's own requests, and those for its hosts that matched no rule."""
-        ref, since = self._ref, self._last_change()
+        ref, since = self._ref, self._last_change_time()
         owners = {f"{ref.kind.kind}_{ref.namespace}_{ref.name}"}
         if controller == access_log.NGINX:
             owners = {
@@ -153,16 +165,18 @@ class _Route:
         )
         return sorted(own, key=lambda request: request.time), list(unrouted)
 
-    def _last_change(self) -> float:
-        times = [written_at(self._whole)]
+    def _last_change_time(self) -> float:
+        times = [last_write_time(self._whole)]
         for each in self._backends:
             meta = each.service.metadata
-            times.append(written_at(self._reader.json(k.SERVICE, meta.name, meta.namespace) or {}))
+            times.append(
+                last_write_time(self._reader.get_json(k.SERVICE, meta.name, meta.namespace) or {})
+            )
             ready = (c for pod in each.pods for c in pod.status.conditions if c.type == "Ready")
             times += [parse_time(c.last_transition_time) for c in ready if c.last_transition_time]
         return max(times) + 1  # these times have whole seconds
 
-    def failures(self, requests: Sequence[Request]) -> Iterator[Answer]:
+    def failure_findings(self, requests: Sequence[LoggedRequest]) -> Iterator[Answer]:
         """Yield a finding for each rule whose requests fail."""
         by_route = defaultdict(list)
         for each in requests:
@@ -177,21 +191,21 @@ class _Route:
                 ]
             often = len(failed) >= max(_ENOUGH, len(recent) / 5)
             if is_total or often or any(each.status in (413, 504) for each in failed):
-                yield self._failing(failed, len(recent))
-            elif _is_loop(recent[-_LOOP:]):
+                yield self._explain_failed_requests(failed, len(recent))
+            elif _is_redirect_loop(recent[-_LOOP:]):
                 helps = (
                     "if the program redirects to HTTPS, make it trust X-Forwarded-Proto, or turn "
                     "that redirect off; also check its base URL"
                 )
-                cause = f"redirects {recent[-1].path} in a loop: {_counted(recent[-_LOOP:])}"
+                cause = f"redirects {recent[-1].path} in a loop: {_format_status_counts(recent[-_LOOP:])}"
                 yield Answer(self._ref, HINT, "RedirectLoop", cause, helps)
 
-    def _failing(self, failed: Sequence[Request], total: int) -> Answer:
+    def _explain_failed_requests(self, failed: Sequence[LoggedRequest], total: int) -> Answer:
         status = Counter(each.status for each in failed).most_common(1)[0][0]
         last = next(each for each in reversed(failed) if each.status == status)
         fitting = (each for each in self._backends if last.path.startswith(each.prefix))
         backend = max(fitting, key=lambda each: len(each.prefix), default=None)
-        remedy = self._remedy(last, backend)
+        remedy = self._status_code_remedy(last, backend)
         is_sure = bool(remedy.fix) or status == 400 or status >= 500
         state: State = BROKEN if is_sure and len(failed) == total >= _ENOUGH else HINT
         who = "the ingress controller"
@@ -202,7 +216,7 @@ class _Route:
         answer = Answer(self._ref, state, "RequestsFail", cause, remedy.text, fix=remedy.fix)
         for pod in backend.pods[:1] if backend and (last.by_pod or status == 502) else ():
             for container, lines in logged_errors(pod, self._reader):
-                printed = tuple(output.errors(lines))
+                printed = tuple(output.last_error_lines(lines))
                 answer = replace(answer, container=container, output=printed)
                 if remedy.fix:
                     return answer
@@ -213,16 +227,16 @@ class _Route:
                 return replace(answer, evidence=(seen,), helps=clue.helps, fix=clue.fix)
         return answer
 
-    def _remedy(self, request: Request, backend: _Backend | None) -> Remedy:
+    def _status_code_remedy(self, request: LoggedRequest, backend: _Backend | None) -> Remedy:
         status, is_ingress = request.status, self._ref.kind == k.INGRESS
         if backend and is_ingress and status in (400, 502, 503):
             is_encrypted = self._notes.get(_PROTOCOL, "").upper() in ("HTTPS", "GRPCS")
             if backend.looks_encrypted and not is_encrypted and status != 503:
-                return self._use_tls(backend)
+                return self._backend_tls_remedy(backend)
             if is_encrypted and not backend.looks_encrypted and not request.by_pod:
                 helps = f"if the pods speak plain HTTP, remove the annotation {_PROTOCOL}"
                 caution = "the controller then sends requests to the pods unencrypted"
-                return Remedy(helps, self._annotate(_PROTOCOL, None, caution))
+                return Remedy(helps, self._annotation_fix(_PROTOCOL, None, caution))
         if not request.by_pod:
             usual = "check the ingress controller's log"
             return Remedy(_OF_CONTROLLER.get(status, usual).format(client=request.client))
@@ -230,7 +244,7 @@ class _Route:
             status == 404
             and backend
             and is_ingress
-            and (rewriting := self._rewriting(request, backend))
+            and (rewriting := self._path_rewrite_remedy(request, backend))
         ):
             return rewriting
         return Remedy(
@@ -242,7 +256,7 @@ class _Route:
             }.get(status, "fix the error in the program, or in what it depends on")
         )
 
-    def _rewriting(self, request: Request, backend: _Backend) -> Remedy | None:
+    def _path_rewrite_remedy(self, request: LoggedRequest, backend: _Backend) -> Remedy | None:
         if target := self._notes.get(_REWRITE):
             return Remedy(
                 f"the annotation {_REWRITE} changes the path to {target}: correct or remove it"
@@ -254,9 +268,9 @@ class _Route:
             "strip that prefix with rewrite-target, or set the program's base path"
         )
         is_root = request.path.rstrip("/") in (backend.prefix, f"{backend.prefix}/index.html")
-        return Remedy(helps, self._strip(backend) if is_root else None)
+        return Remedy(helps, self._strip_prefix_fix(backend) if is_root else None)
 
-    def _strip(self, backend: _Backend) -> Fix | None:
+    def _strip_prefix_fix(self, backend: _Backend) -> Fix | None:
         """Return the fix that strips a path's prefix, unless the annotation would hit other paths."""
         paths = [
             p
@@ -265,7 +279,7 @@ class _Route:
         ]
         if len(paths) > 1 or not re.fullmatch(r"[\w/-]+", backend.prefix):
             return None
-        body = fix.operations(
+        body = fix.json_patch_operations(
             {
                 f"{backend.field}.path": f"{backend.prefix}(/|$)(.*)",
                 f"{backend.field}.pathType": "ImplementationSpecific",
@@ -274,21 +288,23 @@ class _Route:
         )
         pointer = f"/metadata/annotations/{_REWRITE.replace('/', '~1')}"
         body.append({"op": "add", "path": pointer, "value": "/$2"})
-        return fix.make(self._reader, Write("patch", self._ref, body, "json"))
+        return fix.make_fix(self._reader, Write("patch", self._ref, body, "json"))
 
-    def _use_tls(self, backend: _Backend) -> Remedy:
+    def _backend_tls_remedy(self, backend: _Backend) -> Remedy:
         helps = (
             f"port {backend.port.name or backend.port.port} looks like TLS, and the controller sends "
             f"plain HTTP: set the annotation {_PROTOCOL} to HTTPS"
         )
         is_alone = all(each.looks_encrypted for each in self._backends)
-        return Remedy(helps, self._annotate(_PROTOCOL, "HTTPS") if is_alone else None)
+        return Remedy(helps, self._annotation_fix(_PROTOCOL, "HTTPS") if is_alone else None)
 
-    def _annotate(self, key: str, value: str | None, caution: str = "") -> Fix | None:
+    def _annotation_fix(self, key: str, value: str | None, caution: str = "") -> Fix | None:
         body = {"metadata": {"annotations": {key: value}}}
-        return fix.patch(self._ref, body, self._reader, caution=caution)
+        return fix.patch_fix(self._ref, body, self._reader, caution=caution)
 
-    def without_rule(self, unrouted: Sequence[Request], own: Sequence[Request]) -> Iterator[Answer]:
+    def unrouted_request_hints(
+        self, unrouted: Sequence[LoggedRequest], own: Sequence[LoggedRequest]
+    ) -> Iterator[Answer]:
         """Yield a hint if requests for the route's host match no rule, and seem meant for it."""
         unrouted = [each for each in unrouted if not _UNASKED.match(each.path)]
         for request in reversed(unrouted[-_WINDOW:]):
@@ -297,7 +313,7 @@ class _Route:
                 if request.path.startswith(f"{each.prefix}/"):
                     field = f"{each.field}.pathType"
                     caution = f"this publishes every path below {each.prefix or '/'}"
-                    found = fix.set_fields(self._ref, {field: "Prefix"}, self._reader, caution)
+                    found = fix.set_fields_fix(self._ref, {field: "Prefix"}, self._reader, caution)
                     helps = f"set {field} from Exact to Prefix"
                     yield Answer(self._ref, HINT, "NoMatchingRule", cause, helps, fix=found)
                     return
@@ -309,14 +325,14 @@ class _Route:
                 yield Answer(self._ref, HINT, "NoMatchingRule", cause, helps)
                 return
 
-    def suspicious(self, requests: Sequence[Request]) -> Iterator[Answer]:
+    def suspicious_annotation_hints(self, requests: Sequence[LoggedRequest]) -> Iterator[Answer]:
         """Yield a hint for annotations that are probably wrong, although no request has failed."""
         target = self._notes.get(_REWRITE, "")
         groups = max((int(each) for each in re.findall(r"\$(\d)", target)), default=0)
         for each in self._backends:
             if each.looks_encrypted and _PROTOCOL not in self._notes and not requests:
                 cause = f"sends plain HTTP to port {each.port.port} of service/{each.service.metadata.name}"
-                remedy = self._use_tls(each)
+                remedy = self._backend_tls_remedy(each)
                 yield Answer(
                     self._ref, HINT, "SuspiciousSetting", cause, remedy.text, fix=remedy.fix
                 )
@@ -336,15 +352,17 @@ class _Route:
                 cause = f"sends every request below {path} to one path: rewrite-target is {target}"
                 cause += f", and the path has no group for ${groups}" if groups else ""
                 helps = f"to keep the rest of the path, use the path {each.prefix}(/|$)(.*) and the target /$2"
-                found = self._strip(each) if re.fullmatch(r"/(\$\d)?", target) else None
+                found = self._strip_prefix_fix(each) if re.fullmatch(r"/(\$\d)?", target) else None
                 if not each.prefix:
                     helps = f"remove the annotation {_REWRITE}: the path / needs no rewriting"
-                    found = self._annotate(_REWRITE, None) if len(self._backends) == 1 else None
+                    found = (
+                        self._annotation_fix(_REWRITE, None) if len(self._backends) == 1 else None
+                    )
                 yield Answer(self._ref, HINT, "SuspiciousSetting", cause, helps, fix=found)
                 return
 
 
-def _is_loop(requests: Sequence[Request]) -> bool:
+def _is_redirect_loop(requests: Sequence[LoggedRequest]) -> bool:
     """Tell whether one path was redirected again and again, as fast as a client follows."""
     redirected = all(each.status in (301, 302, 303, 307, 308) for each in requests)
     alike = len({each.path for each in requests}) <= 2

@@ -62,8 +62,8 @@ _CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
 def explain_autoscaler(hpa: HorizontalPodAutoscaler, reader: CachedReader) -> Answer:
     """Explain from its conditions whether a HorizontalPodAutoscaler can scale, or why not."""
     conditions = msgspec.convert(hpa.status.get("conditions") or [], list[Condition])
-    details = (*condition_table(conditions), *event_table(tuple(reader.events(hpa.metadata))))
-    answer = _by_conditions(hpa, conditions)
+    details = (*condition_table(conditions), *event_table(tuple(reader.events_for(hpa.metadata))))
+    answer = _explain_by_conditions(hpa, conditions)
     active = find(conditions, "ScalingActive")
     since = active.last_transition_time if active else None
     if answer.reason == "NoMetrics" and since and reader.now - parse_time(since) < _METRICS_S:
@@ -73,12 +73,12 @@ def explain_autoscaler(hpa: HorizontalPodAutoscaler, reader: CachedReader) -> An
         each for each in WORKLOADS if answer.reason == "ScaledToZero" and each.kind == target.kind
     ):
         answer = replace(
-            answer, fix=fix.scale(Ref(kind, target.name, hpa.metadata.namespace), 1, reader)
+            answer, fix=fix.scale_fix(Ref(kind, target.name, hpa.metadata.namespace), 1, reader)
         )
     return replace(answer, details=details)
 
 
-def _by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) -> Answer:
+def _explain_by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) -> Answer:
     about, spec = Ref.of(HORIZONTAL_POD_AUTOSCALER, hpa.metadata), hpa.spec
     target = f"{spec.scale_target_ref.kind.lower()}/{spec.scale_target_ref.name}"
     if not conditions:
@@ -96,10 +96,12 @@ def _by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) ->
                         helps.format(target=target),
                     )
             return Answer(about, BROKEN, "ConditionFailed", cause)
-    return _active(about, target, hpa.status.get("desiredReplicas", 0), conditions)
+    return _explain_active_hpa(about, target, hpa.status.get("desiredReplicas", 0), conditions)
 
 
-def _active(about: Ref, target: str, replicas: int, conditions: list[Condition]) -> Answer:
+def _explain_active_hpa(
+    about: Ref, target: str, replicas: int, conditions: list[Condition]
+) -> Answer:
     keeps = f"keeps {target} at {replicas} replicas"
     limited, able = find(conditions, "ScalingLimited"), find(conditions, "AbleToScale")
     if limited is not None and limited.status == "True":

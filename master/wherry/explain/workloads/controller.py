@@ -32,7 +32,7 @@ from wherry.controllers.job.controller import JobController
 from wherry.controllers.job.cron_job import CronJobController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.stateful_set.controller import StatefulSetController
-from wherry.controllers.views import view_of
+from wherry.controllers.views import view_type_of
 from wherry.explain import leader
 from wherry.explain.reader import CachedReader
 
@@ -48,7 +48,7 @@ CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class _Cache:
+class _StaticCache:
     """A controller `Cache` over a fixed set of objects: those of one kind in one namespace."""
 
     objects: Mapping[str, Any]
@@ -71,21 +71,21 @@ class _Cache:
         return self.built[name].get(value, [])
 
 
-class _Caches:
+class _InformerCaches:
     """The informer caches that a controller's `reconcile` reads, filled by `wherry why`."""
 
     def __init__(self, controller: Controller, namespace: str, reader: CachedReader) -> None:
         self._controller = controller
         self._namespace = namespace
         self._reader = reader
-        self._known: dict[Kind, _Cache] = {}
+        self._known: dict[Kind, _StaticCache] = {}
 
-    def __getitem__(self, kind: Kind) -> _Cache:
+    def __getitem__(self, kind: Kind) -> _StaticCache:
         if kind not in self._known:
-            found = self._reader.all(kind, view_of(kind), self._namespace)
+            found = self._reader.list_objects(kind, view_type_of(kind), self._namespace)
             objects = {each.metadata.key: each for each in found}  # type: ignore[attr-defined]  # all have
             indices = {i.name: i.keys_of for i in self._controller.indices if i.kind == kind}
-            self._known[kind] = _Cache(objects, indices)
+            self._known[kind] = _StaticCache(objects, indices)
         return self._known[kind]
 
     def __contains__(self, kind: object) -> bool:
@@ -93,10 +93,10 @@ class _Caches:
 
 
 @dataclass(frozen=True, slots=True)
-class _Pass:
+class _DryRunContext:
     """The environment for one dry `reconcile` call, served from what `wherry why` has read."""
 
-    caches: _Caches
+    caches: _InformerCaches
     now: float
     reader: CachedReader
     current: bool = True
@@ -104,10 +104,10 @@ class _Pass:
     running: frozenset[str] = frozenset()
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
-        return self.reader.one(kind, Meta, name, namespace)
+        return self.reader.get_object(kind, Meta, name, namespace)
 
     async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:
-        return self.reader.all(kind, Meta, namespace)
+        return self.reader.list_objects(kind, Meta, namespace)
 
     async def fetch_object(
         self, kind: Kind, name: str, namespace: str, *, subresource: str = ""
@@ -123,17 +123,18 @@ class _Pass:
         fields: str = "",  # noqa: ARG002  # only for metrics, which `why` does not read
     ) -> Sequence[Json]:
         selector = parse_labels(labels)
-        found = [msgspec.json.decode(each) for each in self.reader.raw(kind, namespace)]
+        found = [msgspec.json.decode(each) for each in self.reader.list_raw(kind, namespace)]
         return [obj for obj in found if selector.matches(obj["metadata"].get("labels", {}))]
 
 
-def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
+def dry_run_reconcile(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
     """Run the reconcile of `kind`'s controller on the object, without performing its actions."""
     controller = CONTROLLERS[kind]()
-    caches = reader.once(
-        ("caches", kind, meta.namespace), lambda: _Caches(controller, meta.namespace, reader)
+    caches = reader.memoize(
+        ("caches", kind, meta.namespace),
+        lambda: _InformerCaches(controller, meta.namespace, reader),
     )
-    env = _Pass(caches, reader.now, reader)
+    env = _DryRunContext(caches, reader.now, reader)
     run = controller.reconcile(meta.key, env)
     try:
         run.send(None)
@@ -143,7 +144,7 @@ def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
     raise AssertionError(f"{controller.name} waits for something")
 
 
-def next_step(
+def describe_next_step(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, waits_for: str, later: str
 ) -> str:
     """Return a sentence on what an object's controller will do next, or what it waits for.
@@ -155,20 +156,20 @@ def next_step(
         waits_for: What the controller waits for while there is nothing to do.
         later: What the controller does at its requeue; `{}` stands for the delay.
     """
-    absent = leader.absent(leader.CONTROLLERS, reader)
+    absent = leader.missing_leader_message(leader.CONTROLLERS, reader)
     if absent:
         return absent
-    result = decide(kind, meta, reader)
+    result = dry_run_reconcile(kind, meta, reader)
     who = f"the {kind.kind} controller"
-    steps = list(_steps(result.actions))
+    steps = list(_describe_actions(result.actions))
     if steps:
         return f"{who} {' and '.join(steps)}"
-    at_last = later.format(f"in {duration(result.again_s)}") if result.again_s else ""
+    at_last = later.format(f"in {format_duration(result.again_s)}") if result.again_s else ""
     waits = f"waits for {waits_for}" if waits_for else ""
     return f"{who} {', and '.join(filter(None, (waits, at_last))) or 'waits'}"
 
 
-def _steps(actions: Sequence[Action]) -> Iterator[str]:
+def _describe_actions(actions: Sequence[Action]) -> Iterator[str]:
     """Yield a phrase, such as `creates a Pod`, for each controller action worth mentioning."""
     for action in actions:
         match action:
@@ -184,7 +185,7 @@ def _steps(actions: Sequence[Action]) -> Iterator[str]:
                 pass
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Return a duration as people say it: `40 s`, `9 min`, `3 h`."""
     for size, unit in ((86_400, "days"), (3600, "h"), (60, "min")):
         if seconds >= 2 * size:

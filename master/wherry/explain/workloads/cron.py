@@ -12,9 +12,15 @@ from wherry.controllers.job.views import CronJob, Job
 from wherry.explain import fix
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
-from wherry.explain.workloads.controller import decide
-from wherry.explain.workloads.workload import answer_for, explain_job, jobs_of, refusal_of, refused
-from wherry.kinds.cron import zone_in
+from wherry.explain.workloads.controller import dry_run_reconcile
+from wherry.explain.workloads.workload import (
+    build_workload_answer,
+    explain_job,
+    explain_refused_pods,
+    jobs_of,
+    pod_creation_error,
+)
+from wherry.kinds.cron import schedule_time_zone
 
 _WARNINGS: Final = {
     "UnparseableSchedule": "correct spec.schedule",
@@ -32,18 +38,20 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     past = f"the last Job was due at {last}" if last else "it has not run yet"
     if spec.suspend:
         ref, cause = Ref.of(CRON_JOB, meta), f"is suspended, and creates no Jobs; {past}"
-        resume = fix.patch(ref, {"spec": {"suspend": False}}, reader)
+        resume = fix.patch_fix(ref, {"spec": {"suspend": False}}, reader)
         return Answer(ref, HINT, "Suspended", cause, "set spec.suspend to false", fix=resume)
     jobs = jobs_of(meta, reader)
     active = [job for job in jobs if job.metadata.name in {ref.name for ref in cron.status.active}]
     warnings = {
-        a.reason: a.message for a in decide(CRON_JOB, meta, reader).actions if isinstance(a, Emit)
+        a.reason: a.message
+        for a in dry_run_reconcile(CRON_JOB, meta, reader).actions
+        if isinstance(a, Emit)
     }
     if spec.concurrency_policy == "Forbid" and active:
         cause = f"creates no Job while the last one runs (concurrencyPolicy Forbid); {past}"
         late = warnings.keys() & {"JobAlreadyActive", "MissSchedule"}
         helps = "delete that Job, and set activeDeadlineSeconds in jobTemplate" if late else ""
-        return answer_for(
+        return build_workload_answer(
             CRON_JOB,
             meta,
             reader,
@@ -52,29 +60,29 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
             "JobStillActive",
             cause,
             helps,
-            because=(*_last_failure(jobs, reader), explain_job(active[0], reader)),
+            because=(*_explain_last_failed_job(jobs, reader), explain_job(active[0], reader)),
             waits_for="the end of that Job",
         )
     for reason, helps in _WARNINGS.items():
         if reason in warnings:
             cause = f"creates no Job: {warnings[reason]}; {past}"
-            return answer_for(CRON_JOB, meta, reader, (), BROKEN, reason, cause, helps)
-    if refusal := refusal_of(meta, reader):
+            return build_workload_answer(CRON_JOB, meta, reader, (), BROKEN, reason, cause, helps)
+    if refusal := pod_creation_error(meta, reader):
         cause = f"creates no Job, because the API server refuses it: {refusal}"
-        return refused(CRON_JOB, meta, reader, (), cause, refusal)
-    zone = "" if zone_in(spec.schedule) else f" in {spec.time_zone or 'UTC'}"
+        return explain_refused_pods(CRON_JOB, meta, reader, (), cause, refusal)
+    zone = "" if schedule_time_zone(spec.schedule) else f" in {spec.time_zone or 'UTC'}"
     cause = f"creates Jobs on the schedule {spec.schedule}{zone}; {past}"
-    answer = answer_for(
+    answer = build_workload_answer(
         CRON_JOB, meta, reader, (), FINE, "Scheduled", cause, later="creates the next Job {}"
     )
-    if failed := _last_failure(jobs, reader):
+    if failed := _explain_last_failed_job(jobs, reader):
         return replace(answer, reason="JobFailed", because=failed)
     if jobs and (newest := explain_job(jobs[-1], reader)).state == BROKEN:
         return replace(answer, reason="JobFailed", because=(newest,))
-    return _with_odd_schedule(answer, spec.schedule, reader)
+    return _with_odd_schedule_hint(answer, spec.schedule, reader)
 
 
-def _with_odd_schedule(answer: Answer, written: str, reader: CachedReader) -> Answer:
+def _with_odd_schedule_hint(answer: Answer, written: str, reader: CachedReader) -> Answer:
     """Make a hint of a schedule that names hours, and runs every minute of them."""
     if hours := re.fullmatch(r"\* (\*/\d+|\d+) .*", written):
         schedule = f"0{written[1:]}"
@@ -84,12 +92,15 @@ def _with_odd_schedule(answer: Answer, written: str, reader: CachedReader) -> An
             reason="SuspiciousSetting",
             cause=f"runs every minute of the hours {hours[1]}: its schedule is {written}",
             helps=f"to run once in each of these hours, set spec.schedule to {schedule}",
-            fix=fix.patch(answer.about, {"spec": {"schedule": schedule}}, reader),
+            fix=fix.patch_fix(answer.about, {"spec": {"schedule": schedule}}, reader),
         )
     return answer
 
 
-def _last_failure(jobs: Sequence[Job], reader: CachedReader) -> tuple[Answer, ...]:
+def _explain_last_failed_job(jobs: Sequence[Job], reader: CachedReader) -> tuple[Answer, ...]:
     """Return the answer for the newest finished Job if it failed, even while another runs."""
-    ended = [explain_job(job, reader) for job in [j for j in jobs if j.ended is not None][-1:]]
+    ended = [
+        explain_job(job, reader)
+        for job in [j for j in jobs if j.finished_condition is not None][-1:]
+    ]
     return tuple(each for each in ended if each.state == BROKEN)

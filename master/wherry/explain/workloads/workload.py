@@ -28,7 +28,7 @@ from wherry.api.objects import Condition, Node, ObjectMeta
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Fix, Ref, State, Write
 from wherry.controllers.deployment import rollback
-from wherry.controllers.deployment.revision import ROLLED_BACK, find_new, revision_of
+from wherry.controllers.deployment.revision import ROLLED_BACK, find_new_replica_set, revision_of
 from wherry.controllers.job.views import Job
 from wherry.controllers.views import (
     DaemonSet,
@@ -38,18 +38,18 @@ from wherry.controllers.views import (
     StatefulSet,
 )
 from wherry.explain import fix, leader
-from wherry.explain.answer import Answer, Table, event_table
+from wherry.explain.answer import Answer, DetailTable, event_table
 from wherry.explain.cluster import webhooks
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.events import refusal_in
-from wherry.explain.foreign.rules import weigh
-from wherry.explain.pods.manifest import Manifest
-from wherry.explain.pods.pod import JOB_RETRIES, explain_pod, restarted
+from wherry.explain.foreign.events import failed_create_message
+from wherry.explain.foreign.rules import apply_evidence_rules
+from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.pod import JOB_RETRIES, explain_pod, has_recovered_from_crash
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
-from wherry.explain.workloads.controller import next_step
-from wherry.explain.workloads.strategy import let_old_pod_go
+from wherry.explain.workloads.controller import describe_next_step
+from wherry.explain.workloads.strategy import max_unavailable_remedy
 
 MAX_CAUSES: Final = 2
 """The most pods of a workload that are explained, each with a different cause."""
@@ -67,53 +67,59 @@ _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
 
 def pods_of(owner: ObjectMeta, reader: CachedReader) -> list[Pod]:
     """Return the pods whose controller is `owner`, sorted by name."""
-    mine = reader.by(POD, Pod, owner.namespace, _controller).get(owner.uid, ())
+    mine = reader.index_by(POD, Pod, owner.namespace, _controller_uid_key).get(owner.uid, ())
     return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
 
 
 def replica_sets_of(owner: ObjectMeta, reader: CachedReader) -> Sequence[ReplicaSet]:
     """Return the ReplicaSets that a Deployment controls."""
-    return reader.by(REPLICA_SET, ReplicaSet, owner.namespace, _controller).get(owner.uid, ())
+    return reader.index_by(REPLICA_SET, ReplicaSet, owner.namespace, _controller_uid_key).get(
+        owner.uid, ()
+    )
 
 
 def jobs_of(owner: ObjectMeta, reader: CachedReader) -> list[Job]:
     """Return the Jobs that a CronJob controls, the newest last."""
-    found = reader.by(JOB, Job, owner.namespace, _controller).get(owner.uid, ())
+    found = reader.index_by(JOB, Job, owner.namespace, _controller_uid_key).get(owner.uid, ())
     return sorted(found, key=lambda job: (job.metadata.creation_timestamp or "", job.metadata.name))
 
 
-def unwell(pod: Pod, reader: CachedReader) -> bool:
+def is_unhealthy(pod: Pod, reader: CachedReader) -> bool:
     """Tell whether a pod is not ready, is being deleted, or has restarted lately."""
-    return not pod.ready or pod.metadata.deleting or restarted(pod, reader)
+    return not pod.ready or pod.metadata.deleting or has_recovered_from_crash(pod, reader)
 
 
-def _controller(obj: Pod | ReplicaSet | Job) -> list[str]:
+def _controller_uid_key(obj: Pod | ReplicaSet | Job) -> list[str]:
     return [owner.uid] if (owner := obj.metadata.controller) else []
 
 
-def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
+def explain_unhealthy_pods(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
     """Return answers for a workload's unhealthy pods: the worst few, one per distinct cause."""
     alike: dict[object, Pod] = {}
     for pod in pods:
-        if unwell(pod, reader) and (pod.metadata.deleting or not pod.finished):
-            alike.setdefault(sort_of(pod), pod)
+        if is_unhealthy(pod, reader) and (pod.metadata.deleting or not pod.finished):
+            alike.setdefault(failure_group_key(pod), pod)
     answers = [explain_pod(pod, reader) for pod in list(alike.values())[:_MAX_SORTS]]
-    answers += _failed(pods, reader)
+    answers += _explain_newest_failed_pod(pods, reader)
     answers.sort(key=lambda each: -SEVERITY.index(each.state))
     # The phases of one crash loop are several sorts, and one cause.
     first = {(each.reason, each.container, each.culprit): each for each in reversed(answers)}
     return tuple(each for each in answers if each in first.values())[:MAX_CAUSES]
 
 
-def _failed(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
+def _explain_newest_failed_pod(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
     """Return the answer for a workload's newest Failed pod, if created within the last day.
 
     A controller replaces an evicted or rejected pod, but does not delete it.
     """
     failed = sorted(
-        (p for p in pods if p.status.phase == "Failed" and not p.metadata.deleting), key=_created
+        (p for p in pods if p.status.phase == "Failed" and not p.metadata.deleting),
+        key=_creation_timestamp,
     )
-    ages_s = [reader.now - parse_time(_created(pod) or "1970-01-01T00:00:00Z") for pod in failed]
+    ages_s = [
+        reader.now - parse_time(_creation_timestamp(pod) or "1970-01-01T00:00:00Z")
+        for pod in failed
+    ]
     if not failed or ages_s[-1] > _FAILED_S:
         return []
     again = sum(age_s < _FAILED_S / 24 for age_s in ages_s) > 1
@@ -121,7 +127,7 @@ def _failed(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
     return [replace(explain_pod(failed[-1], reader), state=BROKEN if again and own else HINT)]
 
 
-def sort_of(pod: Pod) -> object:
+def failure_group_key(pod: Pod) -> object:
     """Return a grouping key that is equal for pods of one template that fail the same way."""
     statuses = [*pod.status.init_container_statuses, *pod.status.container_statuses]
     waiting = tuple(s.state.waiting.reason if s.state.waiting else "" for s in statuses)
@@ -136,7 +142,7 @@ def sort_of(pod: Pod) -> object:
     )
 
 
-def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
+def _pod_table(pods: Sequence[Pod]) -> tuple[DetailTable, ...]:
     rows = [
         (
             pod.metadata.name,
@@ -146,10 +152,10 @@ def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
         )
         for pod in pods
     ]
-    return (Table("PODS", ("POD", "PHASE", "READY", "NODE"), rows),) if rows else ()
+    return (DetailTable("PODS", ("POD", "PHASE", "READY", "NODE"), rows),) if rows else ()
 
 
-def answer_for(
+def build_workload_answer(
     kind: Kind,
     meta: ObjectMeta,
     reader: CachedReader,
@@ -168,30 +174,30 @@ def answer_for(
 
     The controller's next step is included only if `waits_for` or `later` is given.
     """
-    events = tuple(reader.events(meta)) if reader.thorough else ()
+    events = tuple(reader.events_for(meta)) if reader.thorough else ()
     answer = Answer(
         Ref.of(kind, meta),
         state,
         reason,
         cause,
         helps,
-        next_step(kind, meta, reader, waits_for, later or "looks again {}")
+        describe_next_step(kind, meta, reader, waits_for, later or "looks again {}")
         if waits_for or later
         else "",
         because,
-        (*_counted(pods), *event_table(events)),
+        (*_pod_table(pods), *event_table(events)),
         fix=commands,
     )
-    return weigh(answer, reader)
+    return apply_evidence_rules(answer, reader)
 
 
-def _replica_failure(conditions: Sequence[Condition]) -> str:
+def _replica_failure_message(conditions: Sequence[Condition]) -> str:
     """Return the message of a true ReplicaFailure condition (pod creation refused), or ""."""
     failure = find(conditions, "ReplicaFailure")
     return failure.message if failure is not None and failure.status == "True" else ""
 
 
-def refused(
+def explain_refused_pods(
     kind: Kind,
     meta: ObjectMeta,
     reader: CachedReader,
@@ -200,13 +206,19 @@ def refused(
     refusal: str,
 ) -> Answer:
     """Explain a controller whose pods the API server refuses to create."""
-    helps, culprit = _allow(refusal, meta.namespace, reader)
-    answer = answer_for(kind, meta, reader, pods, BROKEN, "FailedCreate", cause, helps)
+    helps, culprit = _admission_refusal_remedy(refusal, meta.namespace, reader)
+    answer = build_workload_answer(kind, meta, reader, pods, BROKEN, "FailedCreate", cause, helps)
     tries = f"the {kind.kind} controller retries by itself, with a growing back-off"
-    return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries, culprit=culprit)
+    return replace(
+        answer,
+        next=leader.missing_leader_message(leader.CONTROLLERS, reader) or tries,
+        culprit=culprit,
+    )
 
 
-def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref | None]:
+def _admission_refusal_remedy(
+    refusal: str, namespace: str, reader: CachedReader
+) -> tuple[str, Ref | None]:
     """Return (remedy, culprit) for the message with which admission refused to create a pod.
 
     The culprit is the ResourceQuota or webhook configuration, or None.
@@ -216,7 +228,7 @@ def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref
         return helps, Ref(RESOURCE_QUOTA, quota[1], namespace)
     if re.search(r"failed quota: \S+ must specify", refusal):
         return "give every container these resources, or create a LimitRange with defaults", None
-    if failure := webhooks.failed_call(refusal, reader):
+    if failure := webhooks.explain_failed_call(refusal, reader):
         return failure
     if "insufficient quota to match these scopes" in refusal:
         return (
@@ -243,7 +255,7 @@ def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref
 def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
     """Say how far a rollout is, why it does not proceed, and why it was or is not rolled back."""
     sets = replica_sets_of(d.metadata, reader)
-    answer = _rollout(_Rollout.of(d, sets, reader))
+    answer = _explain_rollout(_Rollout.from_deployment(d, sets, reader))
     if why := d.metadata.annotations.get(ROLLED_BACK):
         return replace(answer, cause=f"{answer.cause}. {why}")
     late = find(d.status.conditions, "Progressing")
@@ -251,10 +263,12 @@ def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
         return answer
     refusals = (
         f"{each.message} (the controller tries again)"
-        for each in (reader.events(d.metadata) if rollback.target(d, sets) else ())
+        for each in (
+            reader.events_for(d.metadata) if rollback.find_rollback_target(d, sets) else ()
+        )
         if each.reason == "RollbackFailed"
     )
-    why = rollback.obstacle(d, sets)
+    why = rollback.why_rollback_impossible(d, sets)
     said = f"Cannot roll back: {why}" if why else next(refusals, "")
     return replace(answer, cause=f"{answer.cause}. {said}") if said else answer
 
@@ -271,8 +285,10 @@ class _Rollout:
     reader: CachedReader
 
     @classmethod
-    def of(cls, d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) -> Self:
-        new = find_new(d, sets)
+    def from_deployment(
+        cls, d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader
+    ) -> Self:
+        new = find_new_replica_set(d, sets)
         fresh = pods_of(new.metadata, reader) if new is not None else []
         old = (pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, reader))
         return cls(d, sets, new, fresh, [pod for pod in old if not pod.finished], reader)
@@ -286,16 +302,16 @@ class _Rollout:
         return [*self.fresh, *self.stale]
 
     @property
-    def ready(self) -> int:
+    def ready_count(self) -> int:
         """The number of ready pods of the new template."""
         return sum(pod.ready for pod in self.fresh)
 
     @property
-    def available(self) -> str:
+    def availability_text(self) -> str:
         d = self.deployment
         return f"{d.status.available_replicas} of {d.replicas} pods are available"
 
-    def answer(
+    def build_answer(
         self,
         state: State,
         reason: str,
@@ -305,11 +321,11 @@ class _Rollout:
         because: tuple[Answer, ...] = (),
         waits_for: str = "",
     ) -> Answer:
-        to = rollback.target(self.deployment, self.sets) if waits_for else None
+        to = rollback.find_rollback_target(self.deployment, self.sets) if waits_for else None
         later = (
             f"rolls back to revision {revision_of(to)} {{}} if nothing changes" if to else _DEADLINE
         )
-        return answer_for(
+        return build_workload_answer(
             DEPLOYMENT,
             self.deployment.metadata,
             self.reader,
@@ -325,62 +341,66 @@ class _Rollout:
         )
 
 
-def _rollout(r: _Rollout) -> Answer:
+def _explain_rollout(r: _Rollout) -> Answer:
     d = r.deployment
     if d.spec.paused:
-        return _paused(r)
-    if refusal := _replica_failure(d.status.conditions):
-        return _refused_rollout(r, refusal)
+        return _explain_paused_rollout(r)
+    if refusal := _replica_failure_message(d.status.conditions):
+        return _explain_refused_rollout(r, refusal)
     if not d.replicas and not r.pods:
-        remedy = Remedy("scale it up", fix.scale(r.ref, 1, r.reader))
-        return r.answer(FINE, "ScaledToZero", "is scaled to 0, so it has no pods", remedy)
-    if not r.stale and r.ready == d.replicas == d.status.available_replicas:
-        return _complete(DEPLOYMENT, d.metadata, r.reader, r.pods, r.available)
-    return _unfinished(r)
+        remedy = Remedy("scale it up", fix.scale_fix(r.ref, 1, r.reader))
+        return r.build_answer(FINE, "ScaledToZero", "is scaled to 0, so it has no pods", remedy)
+    if not r.stale and r.ready_count == d.replicas == d.status.available_replicas:
+        return _explain_all_ready(DEPLOYMENT, d.metadata, r.reader, r.pods, r.availability_text)
+    return _explain_unfinished_rollout(r)
 
 
-def _paused(r: _Rollout) -> Answer:
+def _explain_paused_rollout(r: _Rollout) -> Answer:
     body = {"spec": {"paused": None}}
-    remedy = Remedy("resume it", fix.patch(r.ref, body, r.reader, "rollout", "resume", str(r.ref)))
-    because = tuple(each for each in causes(r.pods, r.reader) if each.state == BROKEN)
-    cause = f"is paused, so changes are not rolled out; {r.available}"
-    return r.answer(WAITING, "Paused", cause, remedy, because=because)
+    remedy = Remedy(
+        "resume it", fix.patch_fix(r.ref, body, r.reader, "rollout", "resume", str(r.ref))
+    )
+    because = tuple(
+        each for each in explain_unhealthy_pods(r.pods, r.reader) if each.state == BROKEN
+    )
+    cause = f"is paused, so changes are not rolled out; {r.availability_text}"
+    return r.build_answer(WAITING, "Paused", cause, remedy, because=because)
 
 
-def _refused_rollout(r: _Rollout, refusal: str) -> Answer:
-    helps, culprit = _allow(refusal, r.ref.namespace, r.reader)
+def _explain_refused_rollout(r: _Rollout, refusal: str) -> Answer:
+    helps, culprit = _admission_refusal_remedy(refusal, r.ref.namespace, r.reader)
     remedy = Remedy(helps)
     if len(r.stale) >= r.deployment.replicas and culprit and culprit.kind == RESOURCE_QUOTA:
-        first = let_old_pod_go(r.ref, r.reader)
+        first = max_unavailable_remedy(r.ref, r.reader)
         remedy = Remedy(
-            f"{helps}; or {first.text}", first.fix if _is_alike(r.new, r.sets) else None
+            f"{helps}; or {first.text}", first.fix if _has_same_requests(r.new, r.sets) else None
         )
     cause, tries = (
         f"cannot create pods: {refusal}",
         "the ReplicaSet controller, which tries again by itself",
     )
     return replace(
-        r.answer(BROKEN, "FailedCreate", cause, remedy, waits_for=tries), culprit=culprit
+        r.build_answer(BROKEN, "FailedCreate", cause, remedy, waits_for=tries), culprit=culprit
     )
 
 
-def _unfinished(r: _Rollout) -> Answer:
+def _explain_unfinished_rollout(r: _Rollout) -> Answer:
     """Explain a rollout that waits for pods. It is broken past its deadline, unless they still start."""
     deadline_s = r.deployment.spec.progress_deadline_seconds or 0
     late = find(r.deployment.status.conditions, "Progressing")
-    because = causes(r.fresh, r.reader) or causes(r.stale, r.reader)
+    because = explain_unhealthy_pods(r.fresh, r.reader) or explain_unhealthy_pods(r.stale, r.reader)
     is_late = late is not None and late.reason == "ProgressDeadlineExceeded"
     is_late = is_late and not _has_standbys(r, because)
-    needed_s = _startup_s(because, r.reader) if is_late else 0
+    needed_s = _startup_deadline_s(because, r.reader) if is_late else 0
     is_stuck = is_late and not needed_s  # Kubernetes reports the deadline, and goes on waiting
     is_overdue = is_stuck or needed_s > deadline_s  # else the condition is of an earlier deadline
-    remedy = _longer_deadline(r, needed_s) if needed_s > deadline_s else Remedy()
+    remedy = _longer_deadline_remedy(r, needed_s) if needed_s > deadline_s else Remedy()
     if is_stuck or any(each.state == BROKEN for each in because):
-        remedy = _roll_back(r) or remedy
-    return r.answer(
+        remedy = _rollback_remedy(r) or remedy
+    return r.build_answer(
         BROKEN if is_stuck else WAITING,
         "ProgressDeadlineExceeded" if is_overdue else "Progressing",
-        _progress(r, f" for more than {deadline_s} s" if is_overdue else ""),
+        _describe_progress(r, f" for more than {deadline_s} s" if is_overdue else ""),
         remedy,
         because=because,
         waits_for="its new pods",
@@ -390,37 +410,37 @@ def _unfinished(r: _Rollout) -> Answer:
 def _has_standbys(r: _Rollout, pods: Sequence[Answer]) -> bool:
     """Tell whether a rollout is done but for pods that fail a probe which another passes."""
     may_stand_by = (a.state == WAITING and a.probe.startswith("Readiness") for a in pods)
-    return bool(r.ready and pods) and not r.stale and all(may_stand_by)
+    return bool(r.ready_count and pods) and not r.stale and all(may_stand_by)
 
 
-def _progress(r: _Rollout, since: str) -> str:
+def _describe_progress(r: _Rollout, since: str) -> str:
     wanted, min_ready_s = r.deployment.replicas, r.deployment.spec.min_ready_seconds
     if r.stale:
-        return f"is rolling out{since}: {r.ready} of {wanted} new pods are ready, and old pods left: {len(r.stale)}"
+        return f"is rolling out{since}: {r.ready_count} of {wanted} new pods are ready, and old pods left: {len(r.stale)}"
     text = f"has made no progress{since}" if since else "is not fully available"
-    if r.ready == wanted and min_ready_s:
-        return f"{text}: {r.available}; pods have to be ready for {min_ready_s} s (minReadySeconds)"
-    return f"{text}: {r.available}"
+    if r.ready_count == wanted and min_ready_s:
+        return f"{text}: {r.availability_text}; pods have to be ready for {min_ready_s} s (minReadySeconds)"
+    return f"{text}: {r.availability_text}"
 
 
-def _longer_deadline(r: _Rollout, needed_s: int) -> Remedy:
+def _longer_deadline_remedy(r: _Rollout, needed_s: int) -> Remedy:
     helps = f"wait, and set spec.progressDeadlineSeconds to {needed_s}: its startupProbe allows more time than the deadline"
     return Remedy(
-        helps, fix.patch(r.ref, {"spec": {"progressDeadlineSeconds": needed_s}}, r.reader)
+        helps, fix.patch_fix(r.ref, {"spec": {"progressDeadlineSeconds": needed_s}}, r.reader)
     )
 
 
-def _roll_back(r: _Rollout) -> Remedy | None:
+def _rollback_remedy(r: _Rollout) -> Remedy | None:
     """Return the way back while old pods are left; with a command if the last version works."""
     if not r.stale or all(pod.ready for pod in r.fresh):
         return None
     last = max((rs for rs in r.sets if rs is not r.new), key=revision_of)
     is_good = any(pod.ready for pod in pods_of(last.metadata, r.reader))
-    undo = fix.make(r.reader, Write("undo", r.ref)) if is_good else None
+    undo = fix.make_fix(r.reader, Write("undo", r.ref)) if is_good else None
     return Remedy("until that is fixed, roll back to the old version", undo)
 
 
-def _is_alike(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> bool:
+def _has_same_requests(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> bool:
     """Tell whether a new pod asks for the same resources as the old ones, so that it fits in for one."""
     running = [rs for rs in sets if rs is new or rs.status.replicas]
     specs = (rs.spec.template.get("spec", {}) for rs in running)
@@ -429,14 +449,19 @@ def _is_alike(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> bool:
     )
 
 
-def _startup_s(pods: Sequence[Answer], reader: CachedReader) -> int:
+def _startup_deadline_s(pods: Sequence[Answer], reader: CachedReader) -> int:
     """Return a deadline that is long enough if all `pods` are within their startupProbe; else 0."""
     if not pods or not all(
         each.state == WAITING and each.probe.startswith("Startup") for each in pods
     ):
         return 0
     meta = ObjectMeta(name=pods[0].about.name, namespace=pods[0].about.namespace)
-    return Probe.of("Startup", Manifest.of(meta, pods[0].container, reader)).patience_s + 60
+    return (
+        Probe.from_event_message(
+            "Startup", ContainerManifest.from_pod(meta, pods[0].container, reader)
+        ).failure_window_s
+        + 60
+    )
 
 
 def explain_replicas(
@@ -445,14 +470,14 @@ def explain_replicas(
     """Explain whether a ReplicaSet or ReplicationController has all its pods ready, or why not."""
     wanted = 1 if rs.spec.replicas is None else rs.spec.replicas
     pods = pods_of(rs.metadata, reader)
-    refusal = _replica_failure(rs.status.conditions)
+    refusal = _replica_failure_message(rs.status.conditions)
     if refusal:
         cause = f"has {len(pods)} of {wanted} pods, because the API server refuses more: {refusal}"
-        return refused(kind, rs.metadata, reader, pods, cause, refusal)
-    return _by_pods(kind, rs.metadata, reader, pods, wanted)
+        return explain_refused_pods(kind, rs.metadata, reader, pods, cause, refusal)
+    return _explain_by_pods(kind, rs.metadata, reader, pods, wanted)
 
 
-def _by_pods(
+def _explain_by_pods(
     kind: Kind,
     meta: ObjectMeta,
     reader: CachedReader,
@@ -463,15 +488,15 @@ def _by_pods(
     ready = sum(pod.ready and not pod.metadata.deleting for pod in pods)
     count = f"{ready} of {wanted} pods are ready"
     if ready == wanted == sum(not pod.finished for pod in pods) and not more:
-        return _complete(kind, meta, reader, pods, count)
-    because = causes(pods, reader)
-    refusal = refusal_of(meta, reader) if len(pods) < wanted and not because else ""
+        return _explain_all_ready(kind, meta, reader, pods, count)
+    because = explain_unhealthy_pods(pods, reader)
+    refusal = pod_creation_error(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = (
             f"is not fully available: {count}{more}, because the API server refuses more: {refusal}"
         )
-        return refused(kind, meta, reader, pods, cause, refusal)
-    return answer_for(
+        return explain_refused_pods(kind, meta, reader, pods, cause, refusal)
+    return build_workload_answer(
         kind,
         meta,
         reader,
@@ -484,20 +509,22 @@ def _by_pods(
     )
 
 
-def _complete(
+def _explain_all_ready(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, pods: Sequence[Pod], count: str
 ) -> Answer:
-    because = causes([pod for pod in pods if not pod.metadata.deleting], reader)
+    because = explain_unhealthy_pods([pod for pod in pods if not pod.metadata.deleting], reader)
     if any(each.state == BROKEN for each in because):
         cause = f"has pods that keep restarting: {count}"
-        return answer_for(kind, meta, reader, pods, BROKEN, "Restarting", cause, because=because)
+        return build_workload_answer(
+            kind, meta, reader, pods, BROKEN, "Restarting", cause, because=because
+        )
     cause = f"is rolled out: {count}" if pods else "is scaled to 0"
-    return answer_for(kind, meta, reader, pods, FINE, "Ready", cause, because=because)
+    return build_workload_answer(kind, meta, reader, pods, FINE, "Ready", cause, because=because)
 
 
-def refusal_of(meta: ObjectMeta, reader: CachedReader) -> str:
+def pod_creation_error(meta: ObjectMeta, reader: CachedReader) -> str:
     """Return the message of a FailedCreate Event that no success has followed, else ""."""
-    return refusal_in(reader.events(meta))
+    return failed_create_message(reader.events_for(meta))
 
 
 def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
@@ -513,7 +540,7 @@ def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
             more += "; it replaces a pod when you delete it (updateStrategy OnDelete)"
         elif partition:
             more += f"; pods below number {partition} keep the old one (partition)"
-    answer = _by_pods(STATEFUL_SET, ss.metadata, reader, pods, ss.replicas, more)
+    answer = _explain_by_pods(STATEFUL_SET, ss.metadata, reader, pods, ss.replicas, more)
     if more.endswith(("(partition)", "OnDelete)")) and not answer.because:
         answer = replace(answer, next="")  # the controller waits for the owner
     ordered = ss.spec.pod_management_policy == "OrderedReady"
@@ -524,15 +551,15 @@ def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
             f"{answer.cause}. It changes pods one by one and waits for each, so a broken one also "
             "stops the update that would repair it"
         )
-        again = delete_pod(Ref.of(POD, first.metadata), reader)
+        again = delete_pod_fix(Ref.of(POD, first.metadata), reader)
         helps = f"once the template is right, delete pod/{first.metadata.name}"
         return replace(answer, cause=cause, helps=helps, fix=again)
     return answer
 
 
-def delete_pod(pod: Ref, reader: CachedReader) -> Fix | None:
+def delete_pod_fix(pod: Ref, reader: CachedReader) -> Fix | None:
     """Return the fix after which a StatefulSet creates a pod from its present template."""
-    return fix.delete(
+    return fix.delete_fix(
         pod, "the pod's logs and emptyDirs are deleted with it; its PVCs stay", reader
     )
 
@@ -542,23 +569,25 @@ def explain_daemon_set(ds: DaemonSet, reader: CachedReader) -> Answer:
     pods = pods_of(ds.metadata, reader)
     wanted = ds.status.desired_number_scheduled
     if not wanted and not pods:
-        return _without_nodes(ds, reader)
-    answer = _by_pods(DAEMON_SET, ds.metadata, reader, pods, wanted)
+        return _explain_no_matching_nodes(ds, reader)
+    answer = _explain_by_pods(DAEMON_SET, ds.metadata, reader, pods, wanted)
     with suppress(ForbiddenError):
         if answer.state == FINE:
-            return _with_left_out(answer, pods, reader)
+            return _with_skipped_node(answer, pods, reader)
     return answer
 
 
-def _without_nodes(ds: DaemonSet, reader: CachedReader) -> Answer:
+def _explain_no_matching_nodes(ds: DaemonSet, reader: CachedReader) -> Answer:
     """Explain a DaemonSet that matches no node. One for another OS or CPU is idle on purpose."""
     selector = ds.spec.template.get("spec", {}).get("nodeSelector", {})
     wants = ",".join(f"{key}={value}" for key, value in selector.items())
     cause = f"has no pods, because no node matches its nodeSelector{f' ({wants})' if wants else ''}, affinity and tolerations"
     if selector and all(pair in _OTHER_PLATFORMS for pair in selector.items()):
-        return answer_for(DAEMON_SET, ds.metadata, reader, (), FINE, "NoMatchingNode", cause)
+        return build_workload_answer(
+            DAEMON_SET, ds.metadata, reader, (), FINE, "NoMatchingNode", cause
+        )
     helps = "if it should run now, compare these fields with the labels and taints of the nodes"
-    return answer_for(
+    return build_workload_answer(
         DAEMON_SET,
         ds.metadata,
         reader,
@@ -571,10 +600,10 @@ def _without_nodes(ds: DaemonSet, reader: CachedReader) -> Answer:
     )
 
 
-def _with_left_out(answer: Answer, pods: Sequence[Pod], reader: CachedReader) -> Answer:
+def _with_skipped_node(answer: Answer, pods: Sequence[Pod], reader: CachedReader) -> Answer:
     """Extend a healthy DaemonSet's answer by a node on which it runs no pod, and why."""
     served = {pod.spec.node_name for pod in pods}
-    others = [node for node in reader.all(NODE, Node) if node.metadata.name not in served]
+    others = [node for node in reader.list_objects(NODE, Node) if node.metadata.name not in served]
     if not others or not pods:
         return answer
     node, tolerations = others[0], pods[0].spec.tolerations
@@ -596,8 +625,8 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
     meta, status, spec = job.metadata, job.status, job.spec
     pods = pods_of(meta, reader)
     counts = f"{status.succeeded} succeeded, {status.failed} failed, {status.active} active"
-    tell = partial(answer_for, JOB, meta, reader, pods)
-    ended = job.ended
+    tell = partial(build_workload_answer, JOB, meta, reader, pods)
+    ended = job.finished_condition
     failed = [pod for pod in pods if pod.status.phase == "Failed"]
     if ended is not None and ended.type == "Complete":
         return tell(FINE, "Completed", f"is complete: {counts}")
@@ -615,7 +644,7 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
             )
         return tell(BROKEN, "JobFailed", cause, helps, because=because)
     if spec.suspend:
-        resume = fix.patch(Ref.of(JOB, meta), {"spec": {"suspend": False}}, reader)
+        resume = fix.patch_fix(Ref.of(JOB, meta), {"spec": {"suspend": False}}, reader)
         return tell(
             WAITING,
             "Suspended",
@@ -623,32 +652,34 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
             "set spec.suspend to false",
             commands=resume,
         )
-    if not job.ours:
+    if not job.is_managed_by_builtin:
         return tell(FINE, "Running", f"is run by {spec.managed_by} (spec.managedBy)")
     if not spec.parallelism:
         return tell(WAITING, "Suspended", "runs no pods, because spec.parallelism is 0")
-    return _running(meta, pods, counts, reader)
+    return _explain_running_job(meta, pods, counts, reader)
 
 
-def _created(pod: Pod) -> str:
+def _creation_timestamp(pod: Pod) -> str:
     return pod.metadata.creation_timestamp or ""
 
 
-def _running(meta: ObjectMeta, pods: Sequence[Pod], counts: str, reader: CachedReader) -> Answer:
+def _explain_running_job(
+    meta: ObjectMeta, pods: Sequence[Pod], counts: str, reader: CachedReader
+) -> Answer:
     active = [pod for pod in pods if not pod.finished]
     failed = [pod for pod in pods if pod.status.phase == "Failed"]
     succeeded = any(pod.status.phase == "Succeeded" for pod in pods)
-    if not active and (refusal := refusal_of(meta, reader)):
+    if not active and (refusal := pod_creation_error(meta, reader)):
         cause = f"has no pod, because the API server refuses it: {refusal}"
-        return refused(JOB, meta, reader, pods, cause, refusal)
+        return explain_refused_pods(JOB, meta, reader, pods, cause, refusal)
     # While the next pod starts, the last failure is still the cause; a success ends it.
-    last = max((p for p in pods if p.finished), key=_created, default=None)
-    because = causes(active, reader)
+    last = max((p for p in pods if p.finished), key=_creation_timestamp, default=None)
+    because = explain_unhealthy_pods(active, reader)
     if last in failed and last is not None:
         own_failures = sum(find(p.status.conditions, "DisruptionTarget") is None for p in failed)
         state: State = BROKEN if own_failures >= JOB_RETRIES and not succeeded else WAITING
         because = (replace(explain_pod(last, reader), state=state), *because)[:MAX_CAUSES]
-    return answer_for(
+    return build_workload_answer(
         JOB,
         meta,
         reader,

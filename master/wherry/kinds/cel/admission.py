@@ -8,14 +8,14 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from wherry.kinds.cel import later
-from wherry.kinds.cel.checker import Checked, check
+from wherry.kinds.cel.checker import CheckedExpression, type_check
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.program import Program
-from wherry.kinds.cel.types import DYN, Record, Schema, Type, type_of
+from wherry.kinds.cel.types import DYN, CelType, RecordType, Schema, type_of
 
 
 @dataclass(frozen=True, slots=True)
-class Purpose:
+class ExpressionPurpose:
     """The types that a CEL expression may return, and the variables that it may use."""
 
     gives: tuple[str, ...]
@@ -24,40 +24,40 @@ class Purpose:
     patches: bool = False
 
 
-CONDITION: Final = Purpose(("bool",), variables=False)
-VALIDATION: Final = Purpose(("bool",))
-MESSAGE: Final = Purpose(("string",), authorizer=False)
-ANNOTATION: Final = Purpose(("string", "null_type"))
-ANYTHING: Final = Purpose(())
+CONDITION: Final = ExpressionPurpose(("bool",), variables=False)
+VALIDATION: Final = ExpressionPurpose(("bool",))
+MESSAGE: Final = ExpressionPurpose(("string",), authorizer=False)
+ANNOTATION: Final = ExpressionPurpose(("string", "null_type"))
+ANYTHING: Final = ExpressionPurpose(())
 MUTATIONS: Final = {
-    "ApplyConfiguration": ("applyConfiguration", Purpose(("Object",), patches=True)),
-    "JSONPatch": ("jsonPatch", Purpose(("list(JSONPatch)",), patches=True)),
+    "ApplyConfiguration": ("applyConfiguration", ExpressionPurpose(("Object",), patches=True)),
+    "JSONPatch": ("jsonPatch", ExpressionPurpose(("list(JSONPatch)",), patches=True)),
 }
 """For each `patchType`, the field with the expression."""
 
 
-def _object(*texts: str, **others: Schema) -> Schema:
+def _object_schema(*texts: str, **others: Schema) -> Schema:
     return {"type": "object", "properties": {name: {"type": "string"} for name in texts} | others}
 
 
 _TEXTS: Final = {"type": "array", "items": {"type": "string"}}
-_KIND: Final = _object("group", "version", "kind")
-_RESOURCE: Final = _object("group", "version", "resource")
-_REQUEST: Final = _object(
+_KIND: Final = _object_schema("group", "version", "kind")
+_RESOURCE: Final = _object_schema("group", "version", "resource")
+_REQUEST: Final = _object_schema(
     *("name", "namespace", "operation", "subResource", "requestSubResource"),
     kind=_KIND,
     requestKind=_KIND,
     resource=_RESOURCE,
     requestResource=_RESOURCE,
-    userInfo=_object(
+    userInfo=_object_schema(
         "username", "uid", groups=_TEXTS, extra={"type": "object", "additionalProperties": _TEXTS}
     ),
     dryRun={"type": "boolean"},
     options={},
 )
 _AUTHORIZER: Final = {
-    "authorizer": Type("Authorizer"),
-    "authorizer.requestResource": Type("ResourceCheck"),
+    "authorizer": CelType("Authorizer"),
+    "authorizer.requestResource": CelType("ResourceCheck"),
 }
 
 
@@ -67,11 +67,16 @@ class Compiler:
     `spec` is the policy's spec, and is empty for a webhook. `obj` and `params` are the CEL types of
     `object` and `params`; they are given only for `status.typeChecking`, since a policy may match
     many kinds. `strict` is for expressions that are being written: they must also pass
-    `later.check`.
+    `later.check_like_kubernetes`.
     """
 
     def __init__(
-        self, spec: Mapping[str, Any], obj: Type = DYN, params: Type = DYN, *, strict: bool = False
+        self,
+        spec: Mapping[str, Any],
+        obj: CelType = DYN,
+        params: CelType = DYN,
+        *,
+        strict: bool = False,
     ) -> None:
         self._strict = strict
         namespace = type_of({"$ref": "io.k8s.api.core.v1.Namespace"})
@@ -81,26 +86,26 @@ class Compiler:
             "request": type_of(_REQUEST),
             "namespaceObject": replace(namespace, schema=namespace.schema | {"nullable": True}),
         } | ({"params": params} if "paramKind" in spec else {})
-        self._variables: dict[str, Type] = {}
-        self._definitions: dict[str, Checked] = {}
+        self._variables: dict[str, CelType] = {}
+        self._definitions: dict[str, CheckedExpression] = {}
         self.errors: dict[int, CompileError] = {}
         """The compile errors of `spec.variables`, by the variable's index."""
         for index, variable in enumerate(spec.get("variables", ())):
             name = f"variables.{variable.get('name', '')}"
             try:
-                self._define(name, variable.get("expression", ""))
+                self._define_variable(name, variable.get("expression", ""))
             except CompileError as error:
                 self.errors[index] = error
                 self._variables.setdefault(name, DYN)
 
-    def _define(self, name: str, text: str) -> None:
+    def _define_variable(self, name: str, text: str) -> None:
         """Define one of a policy's `variables`; of two with the same name, the last one counts."""
         checked = self._definitions[name] = self.check(text, ANYTHING)
-        self._variables[name] = checked.result
+        self._variables[name] = checked.result_type
         if self._strict:
-            later.check(checked)
+            later.check_like_kubernetes(checked)
 
-    def check(self, text: str, purpose: Purpose) -> Checked:
+    def check(self, text: str, purpose: ExpressionPurpose) -> CheckedExpression:
         """Type-check a CEL expression with the variables and the result type of its purpose.
 
         Raises:
@@ -110,19 +115,19 @@ class Compiler:
         if purpose.variables:
             # `variables.x` is also declared as one name, because a field cannot have every type.
             members = {k.removeprefix("variables."): typ for k, typ in self._variables.items()}
-            types |= {"variables": Record("object", members=members), **self._variables}
+            types |= {"variables": RecordType("object", members=members), **self._variables}
         types |= _AUTHORIZER if purpose.authorizer else {}
-        checked = check(text, types, patches=purpose.patches)
+        checked = type_check(text, types, patches=purpose.patches)
         gives = purpose.gives
-        if gives and str(checked.result) not in gives:
+        if gives and str(checked.result_type) not in gives:
             wanted = gives[0] if len(gives) == 1 else f"one of [{' '.join(gives)}]"
-            raise CompileError(f"must evaluate to {wanted} but got {checked.result}")
+            raise CompileError(f"must evaluate to {wanted} but got {checked.result_type}")
         return checked
 
-    def compile(self, text: str, purpose: Purpose) -> Program:
+    def compile(self, text: str, purpose: ExpressionPurpose) -> Program:
         """Type-check a CEL expression for its `purpose`; return a `Program` to evaluate."""
         checked = self.check(text, purpose)
         program = Program(checked, self._definitions)
         if self._strict:
-            later.check(checked)
+            later.check_like_kubernetes(checked)
         return program

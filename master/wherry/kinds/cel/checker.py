@@ -18,10 +18,10 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 from wherry.kinds.cel import engine, tree
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.library import DECLARED, SHARED, TYPE_NAMES
-from wherry.kinds.cel.library.conversion import SPELLINGS, respell_literal
+from wherry.kinds.cel.library.conversion import SPELLINGS, normalize_literal
 from wherry.kinds.cel.library.function import Overload
-from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, Type
-from wherry.kinds.custom.pattern import compiled
+from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, CelType
+from wherry.kinds.custom.pattern import compile_pattern
 from wherry.wire.cel import syntax_pb2
 from wherry.wire.cel.syntax_pb2 import Expr
 
@@ -61,16 +61,16 @@ does it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class CheckedExpression:
     """A CEL expression that passed the type check: its syntax tree, and types by node id."""
 
     root: Expr
-    types: Mapping[int, Type]
+    types: Mapping[int, CelType]
     text: str
     positions: Mapping[int, int]
-    variables: Mapping[str, Type]
+    variables: Mapping[str, CelType]
 
-    def error(self, node: Expr, message: str) -> CompileError:
+    def compile_error(self, node: Expr, message: str) -> CompileError:
         """Return a `CompileError` with the line and column of `node`, in CEL's usual format."""
         *above, start = self.text[: self.positions.get(node.id, 0)].split("\n")
         line = self.text.split("\n")[len(above)]
@@ -79,38 +79,40 @@ class Checked:
             f"\n | {line}\n | {'.' * len(start)}^"
         )
 
-    def type_of(self, node: Expr) -> Type:
+    def type_of(self, node: Expr) -> CelType:
         """Return the CEL type of `node`; a field of a variable carries its OpenAPI schema."""
         return self.types.get(node.id, DYN)
 
     @property
-    def result(self) -> Type:
+    def result_type(self) -> CelType:
         """Return the CEL type of the whole expression's value."""
         return self.type_of(self.root)
 
-    def uses(self, variable: str) -> bool:
+    def uses_variable(self, variable: str) -> bool:
         """Tell whether the CEL expression reads the variable named `variable`."""
         return any(node.ident.name == variable for node in tree.walk(self.root))
 
 
-def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) -> Checked:
+def type_check(
+    text: str, variables: Mapping[str, CelType], *, patches: bool = False
+) -> CheckedExpression:
     """Type-check a CEL expression; `patches` allows `Object{...}` and `JSONPatch{...}` in it.
 
     Raises:
         CompileError: its syntax or its types are wrong.
     """
     words = frozenset(IDENTIFIER.findall(text))
-    messages, source = _Messages(words), text
-    named = {name: Type("type", (Type(typ),)) for name, typ in TYPE_NAMES.items()}
+    messages, source = _ProtobufTypes(words), text
+    named = {name: CelType("type", (CelType(typ),)) for name, typ in TYPE_NAMES.items()}
     if patches:
         messages.add_patch_types(engine.parse(text))
-        text = _INITIALIZER.sub(_as_object, text)
+        text = _INITIALIZER.sub(_rename_to_object_type, text)
     if "variables" in variables and words >= {"variables", "has"}:
         text = _mark_presence_tests(text)
         named[TESTED_VARIABLES] = variables["variables"]
         words |= {TESTED_VARIABLES}
     declared = [
-        {"name": name, **messages.declare(typ)}
+        {"name": name, **messages.declare_type(typ)}
         for name, typ in {**named, **variables}.items()
         if words.issuperset(name.split("."))
     ]
@@ -124,12 +126,12 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
         if name.strip("_").rpartition(".")[2] in text
     ]
     try:
-        found = engine.check(text, messages.pool(), declared, functions)
+        found = engine.parse_and_check(text, messages.build_descriptor_pool(), declared, functions)
     except CompileError as error:
         raise CompileError(str(error).replace(TESTED_VARIABLES, "variables")) from error
-    types = {node: messages.read(typ) for node, typ in found.type_map.items()}
-    _follow_schemas(found.expr, variables, types)
-    checked = Checked(found.expr, types, source, found.source_info.positions, variables)
+    types = {node: messages.from_engine_type(typ) for node, typ in found.type_map.items()}
+    _record_schema_types(found.expr, variables, types)
+    checked = CheckedExpression(found.expr, types, source, found.source_info.positions, variables)
     _check_literals(checked)
     return checked
 
@@ -147,21 +149,21 @@ def _mark_presence_tests(text: str) -> str:
     return text
 
 
-def _as_object(found: re.Match[str]) -> str:
+def _rename_to_object_type(found: re.Match[str]) -> str:
     """Replace `Object.spec{` by `Object{`: protobuf forbids a field and a type of one name."""
     return "Object".ljust(len(found[0])) if found["path"] else found[0]
 
 
-class _Messages:
+class _ProtobufTypes:
     """The protobuf message types that describe objects to the CEL engine in one type check."""
 
     def __init__(self, words: frozenset[str]) -> None:
         self._words = words
         self._file = FileDescriptorProto(name="objects", dependency=[f.name for f in _IMPORTS])
         self._names: dict[int, str] = {}
-        self._types: dict[str, Type] = {}
+        self._types: dict[str, CelType] = {}
 
-    def pool(self) -> descriptor_pool.DescriptorPool:
+    def build_descriptor_pool(self) -> descriptor_pool.DescriptorPool:
         pool = descriptor_pool.DescriptorPool()
         for file in _IMPORTS:
             pool.AddSerializedFile(file.serialized_pb)
@@ -171,36 +173,36 @@ class _Messages:
     def add_patch_types(self, root: Expr) -> None:
         """Add `JSONPatch`, and an `Object` with every field that the expression sets."""
         keys = {e.field_key for node in tree.walk(root) for e in node.create_struct.entries}
-        self._add("Object", dict.fromkeys(keys, DYN))
-        self._add("JSONPatch", {"op": STRING, "from": STRING, "path": STRING, "value": DYN})
+        self._add_message("Object", dict.fromkeys(keys, DYN))
+        self._add_message("JSONPatch", {"op": STRING, "from": STRING, "path": STRING, "value": DYN})
 
-    def declare(self, typ: Type) -> dict[str, Any]:
+    def declare_type(self, typ: CelType) -> dict[str, Any]:
         if typ.name == "object":
-            return {"type_name": self._name(typ)}
+            return {"type_name": self._message_name(typ)}
         if typ.name == "T":
             return {"type_name": "T", "is_type_param": True}
         if typ.name[0].isupper() and typ.name not in self._types:  # opaque, such as `Quantity`
             self._types[typ.name] = typ
-            self._add(typ.name, {})
+            self._add_message(typ.name, {})
         name = "null" if typ.name == "null_type" else typ.name
-        return {"type_name": name, "params": [self.declare(each) for each in typ.params]}
+        return {"type_name": name, "params": [self.declare_type(each) for each in typ.params]}
 
     def declare_overload(self, overload: Overload) -> dict[str, Any]:
-        args = [self.declare(each) for each in overload.takes]
+        args = [self.declare_type(each) for each in overload.takes]
         target = {"target": args.pop(0)} if overload.method else {}
         return {
             "id": overload.signature,
             "args": args,
-            "return": self.declare(overload.gives),
+            "return": self.declare_type(overload.gives),
         } | target
 
-    def read(self, typ: syntax_pb2.Type) -> Type:
-        """Convert a type that the CEL engine has deduced to a `Type`."""
+    def from_engine_type(self, typ: syntax_pb2.Type) -> CelType:
+        """Convert a type that the CEL engine has deduced to a `CelType`."""
         name = _PRIMITIVES.get(typ.primitive) or _TIMES.get(typ.well_known, "dyn")
         params: list[syntax_pb2.Type] = []
         match typ.WhichOneof("kind"):
             case "message_type":
-                return self._types.get(typ.message_type) or Type(typ.message_type)
+                return self._types.get(typ.message_type) or CelType(typ.message_type)
             case "list_type":
                 name, params = "list", [typ.list_type.elem_type]
             case "map_type":
@@ -209,31 +211,35 @@ class _Messages:
                 name, params = typ.abstract_type.name, list(typ.abstract_type.parameter_types)
             case other:
                 name = "null_type" if other == "null" else name
-        return Type(name, tuple(map(self.read, params)))
+        return CelType(name, tuple(map(self.from_engine_type, params)))
 
-    def _name(self, typ: Type) -> str:
+    def _message_name(self, typ: CelType) -> str:
         name = self._names.get(id(typ.schema))
         if name is None:
             name = self._names[id(typ.schema)] = f"objectType{len(self._names)}"
             self._types[name] = typ
-            self._add(name, typ.fields)
+            self._add_message(name, typ.fields)
         return name
 
-    def _add(self, name: str, fields: Mapping[str, Type]) -> None:
+    def _add_message(self, name: str, fields: Mapping[str, CelType]) -> None:
         message = self._file.message_type.add(name=name)
         for number, word in enumerate(sorted(self._words & fields.keys()), 1):
             typ = fields[word]
             if typ.name == "map":
-                self._add_map(message, word, number, typ.element)
+                self._add_map_field(message, word, number, typ.element_type)
             elif typ.name == "list":
-                self._add_field(message, word, number, typ.element).label = Field.LABEL_REPEATED
+                self._add_field(
+                    message, word, number, typ.element_type
+                ).label = Field.LABEL_REPEATED
             else:
                 self._add_field(message, word, number, typ)
             message.field[-1].json_name = word  # else `a_b` would collide with `aB`
 
-    def _add_map(self, message: DescriptorProto, word: str, number: int, values: Type) -> None:
+    def _add_map_field(
+        self, message: DescriptorProto, word: str, number: int, values: CelType
+    ) -> None:
         name = "".join(part[:1].upper() + part[1:] for part in word.split("_")) + "Entry"
-        field = self._add_field(message, word, number, Type("map"))
+        field = self._add_field(message, word, number, CelType("map"))
         taken = name in self._words or any(each.name == name for each in message.nested_type)
         if name.isidentifier() and not taken:  # protobuf prescribes it; else values stay untyped
             entry = message.nested_type.add(name=name)
@@ -242,17 +248,19 @@ class _Messages:
             self._add_field(entry, "value", 2, values)
             field.label, field.type_name = Field.LABEL_REPEATED, f".{message.name}.{name}"
 
-    def _add_field(self, message: DescriptorProto, word: str, number: int, typ: Type) -> Field:
+    def _add_field(self, message: DescriptorProto, word: str, number: int, typ: CelType) -> Field:
         kind = _SCALARS.get(typ.name, Field.TYPE_MESSAGE)
         field = message.field.add(name=word, number=number, label=Field.LABEL_OPTIONAL, type=kind)
         if typ.name == "object":
-            field.type_name = f".{self._name(typ)}"
+            field.type_name = f".{self._message_name(typ)}"
         elif kind == Field.TYPE_MESSAGE:
             field.type_name = f".google.protobuf.{_WELL_KNOWN.get(typ.name, 'Value')}"
         return field
 
 
-def _follow_schemas(node: Expr, scope: Mapping[str, Type], types: dict[int, Type]) -> Type:
+def _record_schema_types(
+    node: Expr, scope: Mapping[str, CelType], types: dict[int, CelType]
+) -> CelType:
     """Return the CEL type of `node`, and record in `types` the schemas of the fields it reads.
 
     The engine's own types lack what the OpenAPI schema says, such as `maxItems` and the list type.
@@ -260,22 +268,22 @@ def _follow_schemas(node: Expr, scope: Mapping[str, Type], types: dict[int, Type
     operands = tree.children(node)
     if node.HasField("loop"):
         loop = node.loop
-        over = _follow_schemas(operands.pop(0), scope, types)
+        over = _record_schema_types(operands.pop(0), scope, types)
         scope = {**scope, loop.accu_var: DYN, loop.iter_var: DYN}
         if loop.iter_var2 or over.name == "list":
-            scope[loop.iter_var2 or loop.iter_var] = over.element
-    below = [_follow_schemas(operand, scope, types) for operand in operands]
+            scope[loop.iter_var2 or loop.iter_var] = over.element_type
+    below = [_record_schema_types(operand, scope, types) for operand in operands]
     found = scope.get(node.ident.name, DYN)
     if node.HasField("select") and not node.select.test_only:
-        found = below[0].fields.get(node.select.field, below[0].element)
+        found = below[0].fields.get(node.select.field, below[0].element_type)
     elif node.call.function == "_[_]":
-        found = below[0].element
+        found = below[0].element_type
     if found.schema:
         types[node.id] = found
     return types.get(node.id, DYN)
 
 
-def _check_literals(checked: Checked) -> None:
+def _check_literals(checked: CheckedExpression) -> None:
     for node in tree.walk(checked.root):
         function = node.call.function
         if function not in (*_LITERALS, "find", "findAll"):
@@ -285,13 +293,13 @@ def _check_literals(checked: Checked) -> None:
             continue
         text = argument.constant.string_value
         if function in SPELLINGS:
-            text = respell_literal(function, text)
+            text = normalize_literal(function, text)
         try:
             if function in _LITERALS:
-                engine.calculate(_LITERALS[function], text=text)
+                engine.evaluate_internal(_LITERALS[function], text=text)
             else:
-                compiled(text)
+                compile_pattern(text)
         except ValueError as error:
             raise CompileError(f"program instantiation failed: {error}") from error
         except ExpressionError as error:
-            raise checked.error(argument, f"invalid {function} argument") from error
+            raise checked.compile_error(argument, f"invalid {function} argument") from error

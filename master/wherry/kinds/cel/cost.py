@@ -1,6 +1,6 @@
 """The cost of CEL expressions, in Kubernetes' units: about one per operation. Pure.
 
-`PRICES` is used twice. When a CustomResourceDefinition is written, `estimate` prices its rules for
+`PRICES` is used twice. When a CustomResourceDefinition is written, `estimate_cost` prices its rules for
 the largest values that the schema allows. When an expression runs, it pays for the actual sizes
 before each operation. Source: cel-go `checker/cost.go`, kubernetes `pkg/cel/library/cost.go`.
 
@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.kinds.cel import tree
-from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.checker import CheckedExpression
+from wherry.kinds.cel.types import CelType
 from wherry.wire.cel.syntax_pb2 import Expr
 
 PER_EVALUATION: Final = 1_000_000
@@ -52,27 +52,29 @@ _SHORTEST: Final = {"bool": 4, "int": 1, "double": 1, "dyn": 1, "duration": 3, "
 
 
 @dataclass(slots=True)
-class Budget:
+class CostBudget:
     """The CEL cost that the expressions for one object may still use."""
 
     left: int = PER_OBJECT
 
 
-def price(function: str, sizes: Sequence[int]) -> int:
+def call_cost(function: str, sizes: Sequence[int]) -> int:
     """Return the CEL cost of calling `function`, a key of `PRICES`, on operands of `sizes`."""
     a, b, c, *_ = *sizes, 0, 0, 0
     return max(PRICES[function](a, b, c), 0)
 
 
-def estimate(checked: Checked, node: Expr) -> int:
+def estimate_cost(checked: CheckedExpression, node: Expr) -> int:
     """Estimate the CEL cost of `node` for the largest values that the schemas allow.
 
     A size that no schema tells counts as 1. The estimate errs on the low side, so that a definition
     which Kubernetes accepts is accepted; the limit at run time is what protects the server.
     """
     operands = tree.children(node)
-    costs = [estimate(checked, operand) for operand in operands]
-    sizes = [tree.literal_size(each) or largest(checked.type_of(each)) for each in operands[:2]]
+    costs = [estimate_cost(checked, operand) for operand in operands]
+    sizes = [
+        tree.literal_size(each) or max_value_size(checked.type_of(each)) for each in operands[:2]
+    ]
     function = node.call.function
     if node.HasField("loop"):
         over, first, condition, step, result = costs
@@ -82,15 +84,15 @@ def estimate(checked: Checked, node: Expr) -> int:
     if function in _FREE or node.HasField("constant") or node.select.test_only:
         return sum(costs)
     if function in PRICES and not _takes_constant_time(function, checked.type_of(operands[-1])):
-        return sum(costs) + price(function, sizes)
+        return sum(costs) + call_cost(function, sizes)
     return sum(costs) + 1
 
 
-def _takes_constant_time(function: str, last: Type) -> bool:
+def _takes_constant_time(function: str, last: CelType) -> bool:
     return (function, last.name) in (("_+_", "list"), ("@in", "map"))
 
 
-def largest(typ: Type) -> int:
+def max_value_size(typ: CelType) -> int:
     """Return the most items, entries or bytes that a value of a schema can have in a request."""
     schema = typ.schema
     if not schema or typ.name not in ("list", "map", "string", "bytes"):
@@ -98,21 +100,23 @@ def largest(typ: Type) -> int:
     if (declared := declared_size(typ)) is not None:
         return declared
     if typ.name in ("list", "map"):
-        return (REQUEST_BYTES - 2) // (shortest(typ.element) + (1 if typ.name == "list" else 6))
+        return (REQUEST_BYTES - 2) // (
+            min_json_size(typ.element_type) + (1 if typ.name == "list" else 6)
+        )
     return max((len(str(each)) for each in schema.get("enum", ())), default=REQUEST_BYTES - 2)
 
 
-def declared_size(typ: Type) -> int | None:
+def declared_size(typ: CelType) -> int | None:
     """Return the schema's `maxItems`, `maxProperties` or `maxLength`; None if it sets none."""
     word = {"list": "maxItems", "map": "maxProperties"}.get(typ.name, "maxLength")
     return max(int(typ.schema[word]), 0) if word in typ.schema else None
 
 
-def shortest(typ: Type) -> int:
+def min_json_size(typ: CelType) -> int:
     """Return the length in bytes of the shortest JSON that a schema allows."""
     required = typ.schema.get("required", ())
     return _SHORTEST.get(typ.name, 2) + sum(
-        len(name) + shortest(each) + 4
+        len(name) + min_json_size(each) + 4
         for name, each in typ.properties.items()
         if name in required and "default" not in each.schema
     )

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from wherry.api.objects.resource_slice import Device, qualified
 from wherry.kinds.cel import library
-from wherry.kinds.cel.checker import check
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.checker import type_check
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.program import Activation, Program
 from wherry.kinds.cel.types import EMPTY_BY_DEFAULT, type_of
@@ -39,17 +39,17 @@ def compile_selector(text: str) -> Program:
     Raises:
         CompileError: its syntax or its types are wrong.
     """
-    checked = check(text, _VARIABLES)
-    if checked.result.name not in ("bool", "dyn"):
-        raise CompileError(f"must evaluate to bool or the unknown type, not {checked.result}")
+    checked = type_check(text, _VARIABLES)
+    if checked.result_type.name not in ("bool", "dyn"):
+        raise CompileError(f"must evaluate to bool or the unknown type, not {checked.result_type}")
     return Program(checked)
 
 
-class Selection:
+class DeviceSelectorEvaluator:
     """Evaluates CEL device selectors, which all share one cost budget."""
 
     def __init__(self) -> None:
-        self._budget = Budget()
+        self._budget = CostBudget()
 
     def selects(self, text: str, driver: str, device: Device) -> bool:
         """Tell whether the CEL selector `text` is true for `device`, published by `driver`.
@@ -57,21 +57,23 @@ class Selection:
         Raises:
             ExpressionError: the selector has no value for this device, or is too expensive.
         """
-        attributes = {name: _value(typed) for name, typed in device.attributes.items()}
-        capacity = {k: parsed("quantity", str(v.value)) for k, v in device.capacity.items()}
+        attributes = {name: _encode_attribute(typed) for name, typed in device.attributes.items()}
+        capacity = {k: parse_with_cel("quantity", str(v.value)) for k, v in device.capacity.items()}
         fields = {
             "driver": driver,
             "allowMultipleAllocations": device.allow_multiple_allocations,
-            "attributes": _by_domain(attributes, driver),
-            "capacity": _by_domain(capacity, driver),
+            "attributes": _group_by_domain(attributes, driver),
+            "capacity": _group_by_domain(capacity, driver),
         }
-        result = compile_selector(text).evaluate(_Nested({"device": fields}), self._budget)
+        result = compile_selector(text).evaluate(
+            _NestedActivation({"device": fields}), self._budget
+        )
         if not isinstance(result, bool):
             raise ExpressionError("CEL result could not be converted to bool")
         return result
 
 
-class _Nested(Activation):
+class _NestedActivation(Activation):
     """CEL variables whose maps may contain quantities and semantic versions."""
 
     def wrap(self, value: Any) -> Any:
@@ -80,21 +82,21 @@ class _Nested(Activation):
         return super().wrap(value)
 
 
-def parsed(function: str, text: str) -> Any:
+def parse_with_cel(function: str, text: str) -> Any:
     """Parse text with CEL's `quantity` or `semver`; raise `ExpressionError` if it is invalid."""
     try:
-        return library.call(function, [text], lambda value: value)
+        return library.call_overload(function, [text], lambda value: value)
     except ValueError as error:
         raise ExpressionError(str(error)) from error
 
 
-def _value(typed: Mapping[str, Any]) -> Any:
+def _encode_attribute(typed: Mapping[str, Any]) -> Any:
     if "version" in typed:
-        return parsed("semver", typed["version"])
+        return parse_with_cel("semver", typed["version"])
     return encode(next(iter(typed.values()), None))
 
 
-def _by_domain(values: Mapping[str, Any], driver: str) -> dict[str, dict[str, Any]]:
+def _group_by_domain(values: Mapping[str, Any], driver: str) -> dict[str, dict[str, Any]]:
     domains: dict[str, dict[str, Any]] = {}
     for name, value in values.items():
         domain, _, identifier = qualified(name, driver).partition("/")

@@ -45,17 +45,17 @@ _UNDECLARED: Final = re.compile(
 
 
 @cache
-def _library() -> Any:
+def _import_cel_library() -> Any:
     return import_module("cel_expr_python.cel")
 
 
-def _config(*extensions: str, **declarations: Any) -> Any:
+def _environment_config(*extensions: str, **declarations: Any) -> Any:
     names = [{"name": name} for name in (*_EXTENSIONS, *extensions)]
     text = orjson.dumps({"extensions": names, **declarations}).decode()
-    return _library().NewEnvConfigFromYaml(text)
+    return _import_cel_library().NewEnvConfigFromYaml(text)
 
 
-def _first_name(found: re.Match[str]) -> str:
+def _reword_undeclared_error(found: re.Match[str]) -> str:
     """Reword the error about an undeclared `a.b` as cel-go does: name `a` and point to it."""
     column, first, rest, between, line = found.groups()
     start = line.rfind(first + rest, 0, int(column) + len(rest))
@@ -64,8 +64,8 @@ def _first_name(found: re.Match[str]) -> str:
     return f":{start + 1}: undeclared reference to '{first}'{between}{'.' * start}^"
 
 
-def _message(error: object) -> str:
-    text = _UNDECLARED.sub(_first_name, _STATUS.sub("", str(error)))
+def _format_engine_error(error: object) -> str:
+    text = _UNDECLARED.sub(_reword_undeclared_error, _STATUS.sub("", str(error)))
     if text.startswith(_MISSING_KEY):
         key = text.removeprefix(_MISSING_KEY)
         if key.startswith(("'", '"')):
@@ -77,34 +77,38 @@ def _message(error: object) -> str:
 
 
 @contextmanager
-def compiling() -> Iterator[None]:
+def as_compile_errors() -> Iterator[None]:
     """Turn errors of the CEL library and of protobuf inside the block into `CompileError`."""
     try:
         yield
     except (DecodeError, EncodeError, RecursionError) as error:
         raise CompileError("compilation failed: the expression is nested too deeply") from error
     except (RuntimeError, UnicodeError) as error:
-        raise CompileError(f"compilation failed: {_message(error)}") from error
+        raise CompileError(f"compilation failed: {_format_engine_error(error)}") from error
 
 
-def check(
+def parse_and_check(
     text: str,
     pool: descriptor_pool.DescriptorPool,
     variables: list[Declaration],
     functions: list[Declaration],
 ) -> CheckedExpr:
     """Parse and type-check a CEL expression with cel-cpp; raise `CompileError` if it fails."""
-    cel = _library()
+    cel = _import_cel_library()
     # A configuration can have type parameters; only an extension can add to a built-in function.
-    config = _config(variables=variables, functions=[f for f in functions if not f["built_in"]])
-    more = cel.CelExtension("kubernetes", [_function(f) for f in functions if f["built_in"]])
-    with compiling():
+    config = _environment_config(
+        variables=variables, functions=[f for f in functions if not f["built_in"]]
+    )
+    more = cel.CelExtension(
+        "kubernetes", [_declare_function(f) for f in functions if f["built_in"]]
+    )
+    with as_compile_errors():
         packed = cel.NewEnv(pool, config, extensions=[more]).compile(text).serialize()
         return CheckedExpr.FromString(any_pb2.Any.FromString(packed).value)
 
 
-def _function(declared: Declaration) -> Any:
-    cel = _library()
+def _declare_function(declared: Declaration) -> Any:
+    cel = _import_cel_library()
 
     def type_of(typ: Declaration) -> Any:
         name = "dyn" if "is_type_param" in typ else typ["type_name"]
@@ -125,48 +129,48 @@ def parse(text: str) -> Expr:
 
 def parse_with_positions(text: str) -> ParsedExpr:
     """Parse a CEL expression; the result also tells where each node is in the text."""
-    with compiling():
-        packed = _plain().compile(text, disable_check=True).serialize()
+    with as_compile_errors():
+        packed = _plain_environment().compile(text, disable_check=True).serialize()
         return ParsedExpr.FromString(any_pb2.Any.FromString(packed).value)
 
 
 @cache
-def _plain() -> Any:
-    return _library().NewEnv(config=_config("regex"))
+def _plain_environment() -> Any:
+    return _import_cel_library().NewEnv(config=_environment_config("regex"))
 
 
 @cache
-def _compiled(text: str) -> Any:
-    return _plain().compile(text, disable_check=True)
+def _compile_unchecked(text: str) -> Any:
+    return _plain_environment().compile(text, disable_check=True)
 
 
-def calculate(text: str, /, **variables: Any) -> Any:
+def evaluate_internal(text: str, /, **variables: Any) -> Any:
     """Evaluate a CEL expression from Wherry's own code with `variables`, and return its value.
 
     This gives Python code access to the engine's RE2 and to its duration and timestamp parsers.
     """
-    return evaluate(_compiled(text), _plain().Activation(variables))
+    return evaluate(_compile_unchecked(text), _plain_environment().Activation(variables))
 
 
-class Runtime:
+class CelRuntime:
     """A CEL environment in which expressions may call the Python functions in `callbacks`.
 
     Each callback takes two arguments: an operation's name and a list of operands.
     """
 
     def __init__(self, callbacks: Mapping[str, Callable[[str, Sequence[Any]], Any]]) -> None:
-        cel = _library()
+        cel = _import_cel_library()
         takes = [cel.Type.STRING, cel.Type.LIST]
         functions = [
             cel.FunctionDecl(name, [cel.Overload(name, cel.Type.DYN, takes, impl=callback)])
             for name, callback in callbacks.items()
         ]
-        self._env = cel.NewEnv(config=_config(), functions=functions)
+        self._env = cel.NewEnv(config=_environment_config(), functions=functions)
 
     def load(self, root: Expr) -> Any:
         """Load a syntax tree into the engine, and return the program for `evaluate`."""
         packed = any_pb2.Any()
-        with compiling():
+        with as_compile_errors():
             parsed = ParsedExpr(expr=root)
             _make_binds_eager(parsed.expr)
             packed.Pack(parsed)
@@ -210,7 +214,7 @@ def evaluate(loaded: Any, activation: Any) -> Any:
     except (RuntimeError, UnicodeError) as error:
         if "Iteration budget exceeded" in str(error):
             raise IterationError from error
-        raise ExpressionError(_message(error)) from error
-    if isinstance(value, str) and result.type() == _library().Type.ERROR:
-        raise ExpressionError(_message(value))
+        raise ExpressionError(_format_engine_error(error)) from error
+    if isinstance(value, str) and result.type() == _import_cel_library().Type.ERROR:
+        raise ExpressionError(_format_engine_error(value))
     return value

@@ -10,12 +10,12 @@ from dataclasses import replace
 from typing import Final
 
 from wherry.kinds.cel import like_go, tree
-from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.checker import CheckedExpression
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import CompileError, ExpressionError
-from wherry.kinds.cel.library.conversion import SPELLINGS, respell
+from wherry.kinds.cel.library.conversion import SPELLINGS, normalize_for_engine
 from wherry.kinds.cel.program import Activation, Program
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.types import CelType
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _CONVERSIONS: Final = (*SPELLINGS, "string", "bytes", "dyn")
@@ -29,14 +29,14 @@ _WRONG_TYPE: Final = {
 }
 
 
-def check(checked: Checked) -> None:
+def check_like_kubernetes(checked: CheckedExpression) -> None:
     """Raise `CompileError` for CEL that cel-cpp accepts but Kubernetes refuses.
 
     That is a list or map literal of mixed types, `reverse()` of a string, `format` with wrong
     clauses or arguments, or a constant that cannot be converted, as in `int('a')`.
     """
-    for node, message in _faults(checked, checked.root, in_format=False):
-        raise checked.error(node, message)
+    for node, message in _find_literal_errors(checked, checked.root, in_format=False):
+        raise checked.compile_error(node, message)
     for node in tree.walk(checked.root):
         if node.HasField("call") and _is_constant(node):
             _check_conversion(checked, node)
@@ -48,38 +48,40 @@ def _is_constant(node: Expr) -> bool:
     return node.HasField("constant")
 
 
-def _check_conversion(checked: Checked, node: Expr) -> None:
+def _check_conversion(checked: CheckedExpression, node: Expr) -> None:
     function, [argument] = node.call.function, node.call.args
     is_text = argument.constant.HasField("string_value")
     try:
         if is_text and function in SPELLINGS:
-            respell(function, argument.constant.string_value)
-        Program(replace(checked, root=node)).evaluate(Activation({}), Budget())
+            normalize_for_engine(function, argument.constant.string_value)
+        Program(replace(checked, root=node)).evaluate(Activation({}), CostBudget())
     except (ValueError, ExpressionError) as error:
         if is_text and function in ("duration", "timestamp"):
-            raise checked.error(argument, f"invalid {function} argument") from error
+            raise checked.compile_error(argument, f"invalid {function} argument") from error
         raise CompileError(f"program instantiation failed: {error}") from error
 
 
-def _faults(checked: Checked, node: Expr, *, in_format: bool) -> Iterator[tuple[Expr, str]]:
+def _find_literal_errors(
+    checked: CheckedExpression, node: Expr, *, in_format: bool
+) -> Iterator[tuple[Expr, str]]:
     in_format = in_format or node.call.function == "format"
     for child in tree.children(node):
-        yield from _faults(checked, child, in_format=in_format)
+        yield from _find_literal_errors(checked, child, in_format=in_format)
     if node.call.function == "reverse" and checked.type_of(node.call.target).name == "string":
         yield node, "found no matching overload for 'reverse' applied to 'string.()'"
     if node.call.function == "format":
-        yield from _format_faults(checked, node)
+        yield from _format_call_errors(checked, node)
     if not in_format:
         entries = [each for each in node.create_struct.entries if each.HasField("map_key")]
-        yield from _mixed(checked, node.create_list.elements)
-        yield from _mixed(checked, [each.map_key for each in entries])
-        yield from _mixed(checked, [each.value for each in entries])
+        yield from _mixed_type_errors(checked, node.create_list.elements)
+        yield from _mixed_type_errors(checked, [each.map_key for each in entries])
+        yield from _mixed_type_errors(checked, [each.value for each in entries])
 
 
-def _format_faults(checked: Checked, node: Expr) -> Iterator[tuple[Expr, str]]:
+def _format_call_errors(checked: CheckedExpression, node: Expr) -> Iterator[tuple[Expr, str]]:
     template, arguments = tree.children(node)
     if template.HasField("constant") and arguments.HasField("create_list"):
-        clauses = like_go.clauses(template.constant.string_value)
+        clauses = like_go.format_clauses(template.constant.string_value)
         for clause, argument in zip(clauses, arguments.create_list.elements, strict=False):
             name = checked.type_of(argument).name
             if clause not in ("s", *like_go.CLAUSE_TYPES):
@@ -95,10 +97,12 @@ def _format_faults(checked: Checked, node: Expr) -> Iterator[tuple[Expr, str]]:
             yield node, f"too many arguments supplied to string.format {counts}"
 
 
-def _mixed(checked: Checked, nodes: Sequence[Expr]) -> Iterator[tuple[Expr, str]]:
+def _mixed_type_errors(
+    checked: CheckedExpression, nodes: Sequence[Expr]
+) -> Iterator[tuple[Expr, str]]:
     for node in nodes[1:]:
-        first, other = _held(checked, nodes[0]), _held(checked, node)
-        if _differ(first, other) or any(
+        first, other = _element_type(checked, nodes[0]), _element_type(checked, node)
+        if _types_differ(first, other) or any(
             one.HasField("constant") and _is_untyped(checked, two)
             for one, two in ((nodes[0], node), (node, nodes[0]))
         ):
@@ -106,21 +110,21 @@ def _mixed(checked: Checked, nodes: Sequence[Expr]) -> Iterator[tuple[Expr, str]
             yield node, message.replace("null_type", "null")
 
 
-def _held(checked: Checked, node: Expr) -> Type:
+def _element_type(checked: CheckedExpression, node: Expr) -> CelType:
     """Return the type of an element of a CEL literal; for an optional, the type inside it."""
     typ = checked.type_of(node)
     return typ.params[0] if typ.name == "optional_type" else typ
 
 
-def _differ(one: Type, other: Type) -> bool:
+def _types_differ(one: CelType, other: CelType) -> bool:
     names = (one.name, other.name)
     # In `variables`, Kubernetes gives objects and opaque values the type `dyn`.
     if "dyn" in names or all(name == "object" or name[0].isupper() for name in names):
         return False
-    return one.name != other.name or any(map(_differ, one.params, other.params))
+    return one.name != other.name or any(map(_types_differ, one.params, other.params))
 
 
-def _is_untyped(checked: Checked, node: Expr) -> bool:
+def _is_untyped(checked: CheckedExpression, node: Expr) -> bool:
     """Tell whether a node is `dyn(...)`, or a field of `object`, `oldObject` or `params`."""
     if checked.type_of(node).name != "dyn":
         return False

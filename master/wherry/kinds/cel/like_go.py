@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.types import CelType
 
 _RUNTIME_NAMES: Final = {
     "duration": "google.protobuf.Duration",
@@ -77,12 +77,12 @@ CLAUSE_TYPES: Final = {
 }
 
 
-def template(function: str, types: Sequence[Type]) -> str:
+def call_template(function: str, types: Sequence[CelType]) -> str:
     """Return the CEL text for a call of `function` with operands of these `types`."""
     if cases := _BY_FIRST.get((function, len(types))):
-        return _by_type("__0", types[0], cases, "USUAL")
+        return _dispatch_by_type("__0", types[0], cases, "USUAL")
     if (cases := _BY_ELEMENT.get((function, len(types)))) and types[0].name in ("list", "dyn"):
-        text = _by_type("__0[0]", types[0].element, cases, "USUAL")
+        text = _dispatch_by_type("__0[0]", types[0].element_type, cases, "USUAL")
         if text != "USUAL":
             return f"type(__0) != .list || size(__0) == 0 ? USUAL : {text}"
     if function == "@in" and types[0].name in ("dyn", "null_type") and types[1].name != "list":
@@ -90,25 +90,27 @@ def template(function: str, types: Sequence[Type]) -> str:
     return "USUAL"
 
 
-def clauses(text: str) -> list[str]:
+def format_clauses(text: str) -> list[str]:
     """Return the letters of the clauses in a text for `format`; "" for a `%` at its end."""
     return [found[1] for found in CLAUSE.finditer(text) if found[0] != "%%"]
 
 
-def format_argument(clause: str | None, typ: Type, container: str) -> str:
+def format_argument(clause: str | None, typ: CelType, container: str) -> str:
     """Return CEL that prepares the argument `__0` for a clause of `format`, if that is known.
 
     `container` is CEL for the text of a list or map.
     """
     if clause in CLAUSE_TYPES and typ.name == "dyn":
-        return _by_type("__0", typ, dict.fromkeys(CLAUSE_TYPES[clause], "__0"), _NO_OVERLOAD)
+        return _dispatch_by_type(
+            "__0", typ, dict.fromkeys(CLAUSE_TYPES[clause], "__0"), _NO_OVERLOAD
+        )
     cases = {"list": container, "map": container, "duration": _TEXTS["duration"]}
     if clause == "s":
         cases |= _TEXTS
-    return _by_type("__0", typ, cases, "__0")
+    return _dispatch_by_type("__0", typ, cases, "__0")
 
 
-def _by_type(value: str, typ: Type, cases: Mapping[str, str], otherwise: str) -> str:
+def _dispatch_by_type(value: str, typ: CelType, cases: Mapping[str, str], otherwise: str) -> str:
     """Choose among `cases` by the type of `value`: now, or at run time if it is `dyn`."""
     if typ.name != "dyn":
         return cases.get(typ.name, otherwise)

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Final
 
 from wherry.kinds.cel import tree
-from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.types import DYN, Type
+from wherry.kinds.cel.checker import CheckedExpression
+from wherry.kinds.cel.types import DYN, CelType
 
 HAS: Final = "has"
 SELECT: Final = "_._"
@@ -25,7 +25,7 @@ _IN_ANY: Final = (
 )
 
 
-def with_optionals(checked: Checked) -> Checked:
+def with_optional_types(checked: CheckedExpression) -> CheckedExpression:
     """Return `checked` with the type optional for lookups such as `a.?b[0]`, which it calls dyn."""
     types = dict(checked.types)
     for node in tree.walk(checked.root):
@@ -34,11 +34,11 @@ def with_optionals(checked: Checked) -> Checked:
         )
         continues = is_lookup and types.get(tree.children(node)[0].id, DYN).name == "optional_type"
         if (continues or node.call.function in _OPTIONAL) and checked.type_of(node).name == "dyn":
-            types[node.id] = Type("optional_type", (DYN,))
+            types[node.id] = CelType("optional_type", (DYN,))
     return replace(checked, types=types)
 
 
-def template(operation: str, container: Type, key: Type) -> str:
+def lookup_template(operation: str, container: CelType, key: CelType) -> str:
     """Return CEL that looks up the key `__1` in `__0`; "" if the engine's own lookup is right."""
     if container.name == "optional_type" and operation in (HAS, SELECT, "_[_]", *_OPTIONAL):
         lookup = _IN_OPTIONAL
@@ -51,5 +51,5 @@ def template(operation: str, container: Type, key: Type) -> str:
     return f"({lookup}).hasValue()" if operation == HAS else lookup
 
 
-def _is_always_container(typ: Type) -> bool:
+def _is_always_container(typ: CelType) -> bool:
     return typ.name != "dyn" and bool(typ.schema) and not typ.schema.get("nullable")

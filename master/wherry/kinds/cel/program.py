@@ -9,7 +9,7 @@ from itertools import product
 from typing import Any, Final
 
 from wherry.kinds.cel import cost, engine, library, tree, unordered
-from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.checker import CheckedExpression
 from wherry.kinds.cel.errors import (
     BudgetError,
     CompileError,
@@ -17,11 +17,11 @@ from wherry.kinds.cel.errors import (
     ExpressionError,
     IterationError,
 )
-from wherry.kinds.cel.library.function import HANDLE, Opaque
+from wherry.kinds.cel.library.function import HANDLE, OpaqueValue
 from wherry.kinds.cel.library.quantity import Quantity
 from wherry.kinds.cel.rewrite import Rewriter
-from wherry.kinds.cel.types import Type
-from wherry.kinds.cel.unroll import unrolled
+from wherry.kinds.cel.types import CelType
+from wherry.kinds.cel.unroll import unroll_loops
 from wherry.kinds.cel.values import encode
 
 _FORMS: Final = list(product((0, 0.0), repeat=5))
@@ -45,13 +45,13 @@ class Activation:
     __slots__ = ("_numbers", "_values", "native")
 
     def __init__(self, variables: Mapping[str, Any]) -> None:
-        self._numbers: dict[Opaque, int] = {}
-        self._values: list[list[Opaque]] = []
-        self.native = _runtime().activation({k: self.wrap(v) for k, v in variables.items()})
+        self._numbers: dict[OpaqueValue, int] = {}
+        self._values: list[list[OpaqueValue]] = []
+        self.native = _shared_runtime().activation({k: self.wrap(v) for k, v in variables.items()})
 
     def wrap(self, value: Any) -> Any:
-        """Replace an `Opaque` value by a handle for the CEL engine; return others unchanged."""
-        if not isinstance(value, Opaque):
+        """Replace an `OpaqueValue` value by a handle for the CEL engine; return others unchanged."""
+        if not isinstance(value, OpaqueValue):
             return value
         number = self._numbers.setdefault(value, len(self._values))
         if number == len(self._values):
@@ -59,7 +59,9 @@ class Activation:
         if not isinstance(value.value, Quantity):
             return {HANDLE: number}
         forms = self._values[number]
-        same = (n for n, each in enumerate(forms) if value.value.has_form_of(each.value))
+        same = (
+            n for n, each in enumerate(forms) if value.value.has_same_representation(each.value)
+        )
         index = next(same, len(forms))
         if index == len(_FORMS):
             raise ValueError("too many spellings of one quantity")
@@ -67,7 +69,7 @@ class Activation:
         return {HANDLE: [number, *_FORMS[index]]}
 
     def unwrap(self, value: Any) -> Any:
-        """Return the `Opaque` value that a handle stands for; return other values unchanged."""
+        """Return the `OpaqueValue` value that a handle stands for; return other values unchanged."""
         if not (isinstance(value, dict) and HANDLE in value):
             return value
         if not isinstance(value[HANDLE], list):
@@ -79,13 +81,13 @@ class Activation:
 @dataclass(slots=True)
 class _Evaluation:
     activation: Activation
-    types: Sequence[Type]
+    types: Sequence[CelType]
     spent: int
     is_long: bool = False
     """It has met a long loop, and so has to run with unrolled loops."""
     is_unrolled: bool = False
 
-    def pay(self, units: int) -> None:
+    def charge_cost(self, units: int) -> None:
         self.spent += units
         if self.spent > cost.PER_EVALUATION:
             raise CostError
@@ -103,23 +105,25 @@ class Program:
         CompileError: it is nested too deeply.
     """
 
-    def __init__(self, checked: Checked, definitions: Mapping[str, Checked] | None = None) -> None:
+    def __init__(
+        self, checked: CheckedExpression, definitions: Mapping[str, CheckedExpression] | None = None
+    ) -> None:
         rewriter = Rewriter(definitions or {})
-        with engine.compiling():
+        with engine.as_compile_errors():
             self._tree = rewriter.rewrite(checked)
-            self._loaded = _runtime().load(self._tree)
+            self._loaded = _shared_runtime().load(self._tree)
         self._types = rewriter.types
         self._least = _CROSSING + len(list(tree.walk(checked.root)))
 
     @cached_property
-    def _unrolled(self) -> Any:
+    def _unrolled_program(self) -> Any:
         """The program for large inputs, with its loops unrolled as far as nesting allows."""
         for slices in (True, False):
-            with suppress(CompileError), engine.compiling():
-                return _runtime().load(unrolled(self._tree, slices=slices))
+            with suppress(CompileError), engine.as_compile_errors():
+                return _shared_runtime().load(unroll_loops(self._tree, slices=slices))
         return self._loaded
 
-    def evaluate(self, activation: Activation, budget: cost.Budget) -> Any:
+    def evaluate(self, activation: Activation, budget: cost.CostBudget) -> Any:
         """Return the CEL expression's value, and subtract its cost from `budget`.
 
         Raises:
@@ -138,53 +142,58 @@ class Program:
                 if not (evaluation.is_long or isinstance(error, IterationError)):
                     raise
             evaluation.spent, evaluation.is_unrolled = self._least, True
-            return engine.evaluate(self._unrolled, activation.native)
+            return engine.evaluate(self._unrolled_program, activation.native)
         finally:
             _running.reset(token)
             budget.left -= min(evaluation.spent, cost.PER_EVALUATION)
-            evaluation.pay(0)  # `expensive || true` has swallowed the error
+            evaluation.charge_cost(0)  # `expensive || true` has swallowed the error
 
 
-def _charge(function: str, sizes: Sequence[int]) -> bool:
+def _charge_call_cost(function: str, sizes: Sequence[int]) -> bool:
     evaluation = _running.get()
     if function == cost.COLLECT and sizes[0] > cost.SHORT and not evaluation.is_unrolled:
         evaluation.is_long = True
         raise IterationError
-    evaluation.pay(cost.price(function, sizes))
+    evaluation.charge_cost(cost.call_cost(function, sizes))
     return True
 
 
-def _call(function: str, arguments: Sequence[Any]) -> Any:
+def _call_library_function(function: str, arguments: Sequence[Any]) -> Any:
     evaluation = _running.get()
-    evaluation.pay(_CROSSING + _length(arguments))
+    evaluation.charge_cost(_CROSSING + _argument_size_cost(arguments))
     activation = evaluation.activation
-    result = library.call(function, arguments, activation.unwrap)
+    result = library.call_overload(function, arguments, activation.unwrap)
     if function == "@written":  # its work grows with all levels of a value
-        evaluation.pay(len(result))
+        evaluation.charge_cost(len(result))
     return activation.wrap(encode(result))
 
 
 def _type_of(_: str, arguments: Sequence[Any]) -> str:
     evaluation = _running.get()
-    evaluation.pay(_CROSSING)
+    evaluation.charge_cost(_CROSSING)
     typ: str = evaluation.activation.unwrap(arguments[0]).type
     return next((name for name, each in library.TYPE_NAMES.items() if each == typ), typ)
 
 
-def _unordered(operator: str, arguments: Sequence[Any]) -> Any:
+def _apply_unordered_operator(operator: str, arguments: Sequence[Any]) -> Any:
     evaluation = _running.get()
-    evaluation.pay(_CROSSING + _length(arguments))
+    evaluation.charge_cost(_CROSSING + _argument_size_cost(arguments))
     number, left, right = arguments
-    return encode(unordered.apply(operator, evaluation.types[number], left, right))
+    return encode(unordered.apply_unordered(operator, evaluation.types[number], left, right))
 
 
-def _length(arguments: Sequence[Any]) -> int:
+def _argument_size_cost(arguments: Sequence[Any]) -> int:
     texts = sum(len(each) for each in arguments if isinstance(each, str))
     return texts // 10 + sum(len(each) for each in arguments if isinstance(each, list | dict))
 
 
 @cache
-def _runtime() -> engine.Runtime:
-    return engine.Runtime(
-        {"__charge": _charge, "__call": _call, "__type": _type_of, "__unordered": _unordered}
+def _shared_runtime() -> engine.CelRuntime:
+    return engine.CelRuntime(
+        {
+            "__charge": _charge_call_cost,
+            "__call": _call_library_function,
+            "__type": _type_of,
+            "__unordered": _apply_unordered_operator,
+        }
     )

@@ -20,11 +20,11 @@ from functools import lru_cache
 from typing import Final
 
 from wherry.kinds.cel import cost, engine, like_go, presence, tree, unordered
-from wherry.kinds.cel.checker import TESTED_VARIABLES, Checked
+from wherry.kinds.cel.checker import TESTED_VARIABLES, CheckedExpression
 from wherry.kinds.cel.library import EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
-from wherry.kinds.cel.library.conversion import SPELLINGS, respell_literal
+from wherry.kinds.cel.library.conversion import SPELLINGS, normalize_literal
 from wherry.kinds.cel.library.function import HANDLE
-from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, STRING, Type
+from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, STRING, CelType
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _SIZED: Final = ("string", "bytes", "list", "map")
@@ -34,13 +34,13 @@ _CHEAP: Final = 100
 _parsed = lru_cache(maxsize=512)(engine.parse)
 
 
-def copy(node: Expr) -> Expr:
+def copy_tree(node: Expr) -> Expr:
     """Return a deep copy of a CEL syntax tree."""
     return Expr.FromString(node.SerializeToString())
 
 
 @lru_cache(maxsize=512)
-def _identifiers(template: str) -> list[tuple[str, tuple[int, ...]]]:
+def _template_identifiers(template: str) -> list[tuple[str, tuple[int, ...]]]:
     """Return the identifiers of a template, each with the indices of the children that lead to it."""
     found = []
     stack: list[tuple[Expr, tuple[int, ...]]] = [(_parsed(template), ())]
@@ -52,10 +52,10 @@ def _identifiers(template: str) -> list[tuple[str, tuple[int, ...]]]:
     return found
 
 
-def replace(node: Expr, template: str, **parts: Expr) -> None:
+def replace_with_template(node: Expr, template: str, **parts: Expr) -> None:
     """Overwrite `node` with the parsed CEL `template`, whose identifiers `parts` fill in."""
-    made = copy(_parsed(template))
-    for name, path in _identifiers(template):
+    made = copy_tree(_parsed(template))
+    for name, path in _template_identifiers(template):
         if name in parts:
             each = made
             for index in path:
@@ -71,17 +71,17 @@ class Rewriter:
     `definitions` maps variable names to the expressions that compute them, as in `spec.variables`.
     """
 
-    def __init__(self, definitions: Mapping[str, Checked]) -> None:
+    def __init__(self, definitions: Mapping[str, CheckedExpression]) -> None:
         self._definitions = definitions
         self._used: dict[str, Expr] = {}
-        self.types: list[Type] = []
+        self.types: list[CelType] = []
         """The CEL types that calls of `__unordered` refer to by index."""
 
-    def rewrite(self, checked: Checked) -> Expr:
+    def rewrite(self, checked: CheckedExpression) -> Expr:
         """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
-        root = self._tree(checked)
+        root = self._rewrite_tree(checked)
         if root.call.function != "_&&_":  # joined rules, whose value can only be a bool
-            replace(root, _for_python("A"), A=root)
+            replace_with_template(root, _reject_optionals("A"), A=root)
         if not self._used:
             return root
         block = Expr()
@@ -90,27 +90,27 @@ class Rewriter:
         block.call.args.append(root)
         return block
 
-    def _tree(self, checked: Checked) -> Expr:
-        checked = presence.with_optionals(checked)
+    def _rewrite_tree(self, checked: CheckedExpression) -> Expr:
+        checked = presence.with_optional_types(checked)
         bodies = {
             node.id: len(list(tree.walk(node.loop.loop_step)))
             for node in tree.walk(checked.root)
             if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
         }
-        root = copy(checked.root)
-        traced = unordered.trace(checked)
+        root = copy_tree(checked.root)
+        traced = unordered.infer_list_types(checked)
         tested = _tested_variables(root) if self._definitions else {}
         for node in tree.walk(root):
             if node.id in tested:
-                self._test_variable(node, tested[node.id])
+                self._rewrite_variable_test(node, tested[node.id])
             elif node.ident.name in self._definitions:
-                node.ident.name = self._slot(node.ident.name)
+                node.ident.name = self._variable_slot(node.ident.name)
             elif node.ident.name in TYPE_NAMES:
                 node.constant.string_value = node.ident.name
             elif node.HasField("call"):
-                self._call(node, checked, traced)
+                self._rewrite_call(node, checked, traced)
             elif node.HasField("select"):
-                _select(node, checked)
+                _rewrite_select(node, checked)
             elif node.id in bodies:
                 _charge_loop(node, bodies[node.id])
             elif node.create_struct.message_name:
@@ -119,64 +119,68 @@ class Rewriter:
                     entry.map_key.constant.string_value = entry.field_key
         return root
 
-    def _slot(self, name: str) -> str:
+    def _variable_slot(self, name: str) -> str:
         if name not in self._used:
-            self._used[name] = self._tree(self._definitions[name])
+            self._used[name] = self._rewrite_tree(self._definitions[name])
         return f"@index{list(self._used).index(name)}"
 
-    def _test_variable(self, node: Expr, name: str) -> None:
+    def _rewrite_variable_test(self, node: Expr, name: str) -> None:
         """Rewrite `has(variables.x)` or `variables.?x`: x is present unless its expression fails."""
         value = Expr()
-        value.ident.name = self._slot(name) if name in self._definitions else name
+        value.ident.name = self._variable_slot(name) if name in self._definitions else name
         text = "optional.of(A).hasValue()" if node.select.test_only else "optional.of(A)"
-        replace(node, text, A=value)
+        replace_with_template(node, text, A=value)
 
-    def _call(self, node: Expr, checked: Checked, traced: Mapping[int, Type]) -> None:
+    def _rewrite_call(
+        self, node: Expr, checked: CheckedExpression, traced: Mapping[int, CelType]
+    ) -> None:
         function, operands = node.call.function, tree.children(node)
         if function == "_+_" and tree.is_accumulator(operands[0]):
             return  # the engine appends in place, and the loop has paid
         types = [checked.type_of(operand) for operand in operands]
         if function in SPELLINGS and operands[0].constant.HasField("string_value"):
             literal = operands[0].constant
-            literal.string_value = respell_literal(function, literal.string_value)
+            literal.string_value = normalize_literal(function, literal.string_value)
             return
         if function == "format":
-            _prepare_format(operands[0], operands[1], checked)
-        if typ := unordered.deciding_type(function, [traced.get(o.id, DYN) for o in operands]):
-            text = self._unordered_call(function, typ, types)
+            _prepare_format_arguments(operands[0], operands[1], checked)
+        if typ := unordered.unordered_operand_type(
+            function, [traced.get(o.id, DYN) for o in operands]
+        ):
+            text = self._unordered_call_text(function, typ, types)
         else:
-            usual = _implementation(function, types)
-            text = like_go.template(function, types)
+            usual = _call_text(function, types)
+            text = like_go.call_template(function, types)
             text = usual if text == "USUAL" else text.replace("USUAL", f"({usual})")
-        if sizes := _sizes(function, operands, types):
+        if sizes := _operand_sizes_text(function, operands, types):
             text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
         if text != "NATIVE":
             _apply_template(node, text, operands)
 
-    def _unordered_call(self, function: str, typ: Type, types: list[Type]) -> str:
+    def _unordered_call_text(self, function: str, typ: CelType, types: list[CelType]) -> str:
         """Return the CEL text for a call that involves a list of the type `set` or `map`."""
         operands = "__0, __1"
         if function in ("_==_", "_!=_") and all(each.name == "optional_type" for each in types):
-            operands, typ = "[?__0], [?__1]", Type("list", (typ,))
+            operands, typ = "[?__0], [?__1]", CelType("list", (typ,))
         elif any("optional_type" in str(each) for each in types):  # Python cannot receive them
-            return _implementation(function, types)
+            return _call_text(function, types)
         self.types.append(typ)
-        arguments = _for_python(f"[{len(self.types) - 1}, {operands}]")
+        arguments = _reject_optionals(f"[{len(self.types) - 1}, {operands}]")
         text = f"__unordered('{function}', {arguments})"
         return f"NATIVE || {text}" if function == "@in" else text
 
 
-def _implementation(function: str, types: list[Type]) -> str:
+def _call_text(function: str, types: list[CelType]) -> str:
     """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
-    if types and (template := _template(function, types)):
+    if types and (template := _call_template(function, types)):
         return template
     overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
     if not overloads or (function in SHARED and types[0].name in _SCALARS):
         return IN_CEL.get(function, "NATIVE")
     names = ", ".join(f"__{index}" for index in range(len(types)))
-    text = f"__call('{function}', {_for_python(f'[{names}]')})"
-    if function == "sum" and types[0].element.name in EMPTY_SUM:
-        text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
+    text = f"__call('{function}', {_reject_optionals(f'[{names}]')})"
+    if function == "sum" and types[0].element_type.name in EMPTY_SUM:
+        text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element_type.name]} : {text}"
     if function in SHARED:
         return f"type(__0) in [.list, .map] ? {text} : NATIVE"
     optional = overloads[0].gives.name == "optional_type"
@@ -199,7 +203,7 @@ def _apply_template(node: Expr, text: str, operands: list[Expr]) -> None:
 
     `NATIVE` stands for the node's own operation. Each operand is evaluated once.
     """
-    native, parts = copy(node), {}
+    native, parts = copy_tree(node), {}
     places = tree.children(native)
     for index, operand in reversed(list(enumerate(operands))):
         name = f"__{index}"
@@ -209,12 +213,12 @@ def _apply_template(node: Expr, text: str, operands: list[Expr]) -> None:
             places[index].ident.name = name
             parts[f"A{name}"] = operand
             text = f"cel.bind({name}, A{name}, {text})"
-    replace(node, text, NATIVE=native, **parts)
+    replace_with_template(node, text, NATIVE=native, **parts)
 
 
-def _select(node: Expr, checked: Checked) -> None:
+def _rewrite_select(node: Expr, checked: CheckedExpression) -> None:
     operation = presence.HAS if node.select.test_only else presence.SELECT
-    if text := presence.template(operation, checked.type_of(node.select.operand), STRING):
+    if text := presence.lookup_template(operation, checked.type_of(node.select.operand), STRING):
         key = Expr()
         key.constant.string_value = node.select.field
         _apply_template(node, text, [node.select.operand, key])
@@ -224,49 +228,49 @@ def _charge_loop(node: Expr, body: int) -> None:
     """Make a loop pay for its elements before it runs; `body` is the cost of one."""
     price = cost.COLLECT if tree.builds_list(node) else cost.LOOP
     charge, over = f"__charge('{price}', [size(__0), {body}])", node.loop.iter_range
-    replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
+    replace_with_template(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
 
 
-def waive_copies(node: Expr) -> None:
+def waive_copy_cost(node: Expr) -> None:
     """Price a loop of a rewritten tree as one that does not copy its result."""
     for charge in node.loop.iter_range.loop.result.call.args[:1]:
         if charge.call.function == "__charge":
             charge.call.args[0].constant.string_value = cost.LOOP
 
 
-def _template(function: str, types: list[Type]) -> str:
+def _call_template(function: str, types: list[CelType]) -> str:
     """Return a CEL template that replaces a call of `function`; "" if none is needed.
 
     A template is needed where cel-cpp differs from Kubernetes for operands of these `types`.
     """
     first = types[0]
-    if lookup := presence.template(function, first, types[-1]):
+    if lookup := presence.lookup_template(function, first, types[-1]):
         return lookup
     if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)
     if function == "type" and may_be_opaque:
-        opaque = f"__type('', {_for_python('[__0]')})"
+        opaque = f"__type('', {_reject_optionals('[__0]')})"
         return f"type(__0) == .map && {HANDLE} in __0 ? {opaque} : NATIVE"
     return ""
 
 
-def _prepare_format(text: Expr, arguments: Expr, checked: Checked) -> None:
+def _prepare_format_arguments(text: Expr, arguments: Expr, checked: CheckedExpression) -> None:
     """Turn the arguments of `format` that the engine prints otherwise into the texts of cel-go."""
-    written = f"__call('@written', {_for_python('[__0]')})"
+    written = f"__call('@written', {_reject_optionals('[__0]')})"
     if not arguments.HasField("create_list"):
         each = like_go.format_argument(None, DYN, written)
-        replace(arguments, f"A.map(__0, {each})", A=arguments)
+        replace_with_template(arguments, f"A.map(__0, {each})", A=arguments)
         _charge_loop(arguments, 1)
         return
-    clauses = iter(like_go.clauses(text.constant.string_value))
+    clauses = iter(like_go.format_clauses(text.constant.string_value))
     for element in arguments.create_list.elements:
         each = like_go.format_argument(next(clauses, None), checked.type_of(element), written)
         if each != "__0":
-            replace(element, f"cel.bind(__0, A, {each})", A=element)
+            replace_with_template(element, f"cel.bind(__0, A, {each})", A=element)
 
 
-def _for_python(value: str) -> str:
+def _reject_optionals(value: str) -> str:
     """Wrap the CEL text `value` so that it fails if its result contains an optional.
 
     Converting an optional to Python would crash the process. The checker's type does not rule one
@@ -275,7 +279,7 @@ def _for_python(value: str) -> str:
     return f"cel.bind(__v, {value}, '%s'.format([[__v]]) != '' ? __v : null)"
 
 
-def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
+def _operand_sizes_text(function: str, operands: list[Expr], types: list[CelType]) -> str:
     """Return CEL for the operand sizes that decide a call's cost; "" if it is always cheap."""
     if function not in cost.PRICES:
         return ""
@@ -288,4 +292,4 @@ def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
         measure = f"type(__{index}) in [{sized}] ? size(__{index}) : 0"
         texts.append(measure if known is None else str(known))
         most.append((cost.declared_size(typ) or cost.REQUEST_BYTES) if known is None else known)
-    return ", ".join(texts) if cost.price(function, most) > _CHEAP else ""
+    return ", ".join(texts) if cost.call_cost(function, most) > _CHEAP else ""

@@ -8,12 +8,12 @@ from functools import cached_property
 from typing import Any, Final
 
 from wherry.api.errors import Cause
-from wherry.kinds.cel.checker import Checked, check
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.checker import CheckedExpression, type_check
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, ExpressionError
 from wherry.kinds.cel.message import as_message
 from wherry.kinds.cel.program import Activation, Program
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.types import CelType
 from wherry.kinds.custom import jsonpath
 from wherry.kinds.rules import fields
 
@@ -31,13 +31,13 @@ def activation_of(value: Any, old: Any) -> Activation:
     return Activation({"self": value, "oldSelf": old, "olds": [] if old is None else [old]})
 
 
-class Rule:
+class ValidationRule:
     """One CEL rule of `x-kubernetes-validations`, for values of the type `typ`.
 
     The rule is compiled at its first use, which may raise `CompileError`.
     """
 
-    def __init__(self, source: dict[str, Any], typ: Type) -> None:
+    def __init__(self, source: dict[str, Any], typ: CelType) -> None:
         self.source = source
         self.type = typ
         self.text: str = source.get("rule", "")
@@ -46,30 +46,30 @@ class Rule:
     def __str__(self) -> str:
         return str(self.source.get("message") or self.text).strip()
 
-    def compile(self, field: str) -> tuple[Checked, Program]:
+    def compile(self, field: str) -> tuple[CheckedExpression, Program]:
         """Compile the CEL expression in `field`, which is "rule" or "messageExpression"."""
-        old = Type("optional_type", (self.type,)) if self.optional else self.type
-        checked = check(self.source.get(field, ""), {"self": self.type, "oldSelf": old})
-        if field == "rule" and checked.result.name != "bool":
+        old = CelType("optional_type", (self.type,)) if self.optional else self.type
+        checked = type_check(self.source.get(field, ""), {"self": self.type, "oldSelf": old})
+        if field == "rule" and checked.result_type.name != "bool":
             raise CompileError("cel expression must evaluate to a bool")
-        if field != "rule" and checked.result.name != "string":
+        if field != "rule" and checked.result_type.name != "string":
             raise CompileError("must evaluate to a string")
         if not self.optional:
             return checked, Program(checked)
-        first = check("olds[?0]", {"olds": Type("list", (self.type,))})
+        first = type_check("olds[?0]", {"olds": CelType("list", (self.type,))})
         return checked, Program(checked, {"oldSelf": first})
 
     @cached_property
-    def _compiled(self) -> tuple[Program, bool]:
+    def _compiled_rule(self) -> tuple[Program, bool]:
         """The rule's program, and whether it uses `oldSelf`."""
         checked, program = self.compile("rule")
-        return program, checked.uses("oldSelf")
+        return program, checked.uses_variable("oldSelf")
 
     @cached_property
     def compiles(self) -> bool:
         """Compile the CEL rule, and tell whether it compiled without an error."""
         try:
-            return self._compiled is not None
+            return self._compiled_rule is not None
         except CompileError:
             return False
 
@@ -77,13 +77,13 @@ class Rule:
     def is_transition(self) -> bool:
         """Tell whether the rule is a transition rule, that is, uses `oldSelf`."""
         try:
-            return "oldSelf" in self.text and self._compiled[1]
+            return "oldSelf" in self.text and self._compiled_rule[1]
         except CompileError:
             return False  # `holds` reports it
 
-    def holds(self, activation: Activation, budget: Budget) -> bool:
+    def holds(self, activation: Activation, budget: CostBudget) -> bool:
         """Tell whether the CEL rule is true; raise `ExpressionError` if evaluation fails."""
-        return self._compiled[0].evaluate(activation, budget) is True
+        return self._compiled_rule[0].evaluate(activation, budget) is True
 
     @cached_property
     def _message_program(self) -> Program:
@@ -93,11 +93,11 @@ class Rule:
     def field_path(self) -> str:
         """Return the rule's `fieldPath` as a suffix for error paths; "" if unset or invalid."""
         try:
-            return jsonpath.follow(self.type.schema, self.source.get("fieldPath", ""))[0]
+            return jsonpath.find_in_schema(self.type.schema, self.source.get("fieldPath", ""))[0]
         except ValueError:
             return ""
 
-    def message(self, activation: Activation, budget: Budget) -> str:
+    def message(self, activation: Activation, budget: CostBudget) -> str:
         """Return the failure message: `messageExpression`, else `message`, else the rule's text."""
         plain = str(self) if self.source.get("message") else f"failed rule: {self}"
         if not self.source.get("messageExpression"):
@@ -107,9 +107,9 @@ class Rule:
         except ExpressionError:
             return plain
 
-    def violation(self, path: str, value: Any, message: str) -> Cause:
+    def violation_error(self, path: str, value: Any, message: str) -> Cause:
         """Return the field error for a `value` that breaks the rule, typed by its `reason`."""
-        path = _shown(path + self.field_path)
+        path = _format_path(path + self.field_path)
         whole = isinstance(value, dict | list)
         match self.source.get("reason"):
             case "FieldValueForbidden":
@@ -121,11 +121,11 @@ class Rule:
             case "FieldValueDuplicate":
                 return fields.duplicate(path, value)
             case _ if whole:
-                return fields.invalid_whole(path, message)
+                return fields.invalid_without_value(path, message)
             case _:
                 return fields.invalid(path, value, message)
 
-    def failure(self, path: str, error: ExpressionError) -> Cause:
+    def evaluation_error(self, path: str, error: ExpressionError) -> Cause:
         """Return the field error for a CEL rule whose evaluation failed with `error`."""
         if isinstance(error, BudgetError):
             detail = str(error)
@@ -137,7 +137,7 @@ class Rule:
             detail = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {self}"
         else:
             detail = f"{error} evaluating rule: {self}"
-        return fields.invalid(_shown(path), self.type.schema.get("type", ""), detail)
+        return fields.invalid(_format_path(path), self.type.schema.get("type", ""), detail)
 
 
 class RuleSet:
@@ -147,7 +147,7 @@ class RuleSet:
     the rules are first evaluated as conjunctions, and singly only where one is not true.
     """
 
-    def __init__(self, rules: list[Rule]) -> None:
+    def __init__(self, rules: list[ValidationRule]) -> None:
         self.rules = rules
         plain = [
             rule for rule in rules if not rule.optional
@@ -155,7 +155,7 @@ class RuleSet:
         groups = (plain[at : at + _CONJOINED] for at in range(0, len(plain), _CONJOINED))
         self._conjunctions = [(_conjunction(group), group) for group in groups if len(group) > 1]
 
-    def first_evaluated(self) -> list[Rule]:
+    def always_evaluated_rules(self) -> list[ValidationRule]:
         """Return the rules that run even for a valid value, for compiling them early.
 
         These are the `&&` conjunctions, and the rules that are in no conjunction.
@@ -163,12 +163,12 @@ class RuleSet:
         covered = {rule for _, group in self._conjunctions for rule in group}
         return [*(c for c, _ in self._conjunctions), *(r for r in self.rules if r not in covered)]
 
-    def in_doubt(self, activation: Activation, budget: Budget) -> list[Rule]:
+    def unproven_rules(self, activation: Activation, budget: CostBudget) -> list[ValidationRule]:
         """Evaluate the `&&` conjunctions; return the rules that are not yet known to hold.
 
         The caller must evaluate those one by one.
         """
-        held: list[Rule] = []
+        held: list[ValidationRule] = []
         for conjunction, group in self._conjunctions:
             with suppress(ExpressionError):
                 if conjunction.compiles and conjunction.holds(activation, budget):
@@ -178,9 +178,9 @@ class RuleSet:
         return [rule for rule in self.rules if rule not in held]
 
 
-def _conjunction(rules: list[Rule]) -> Rule:
-    return Rule({"rule": "&&".join(f"({rule.text}\n)" for rule in rules)}, rules[0].type)
+def _conjunction(rules: list[ValidationRule]) -> ValidationRule:
+    return ValidationRule({"rule": "&&".join(f"({rule.text}\n)" for rule in rules)}, rules[0].type)
 
 
-def _shown(path: str) -> str:
+def _format_path(path: str) -> str:
     return path.removeprefix(".") or "<nil>"

@@ -13,8 +13,8 @@ from wherry.api.errors import Cause
 from wherry.kinds.cel import cost, later
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.message import has_line_break
-from wherry.kinds.cel.rule import KEYWORD, Rule
-from wherry.kinds.cel.types import Schema, Type, type_of
+from wherry.kinds.cel.rule import KEYWORD, ValidationRule
+from wherry.kinds.cel.types import CelType, Schema, type_of
 from wherry.kinds.custom import jsonpath
 from wherry.kinds.rules import fields
 
@@ -36,9 +36,9 @@ _CONTRIBUTED: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _SchemaLocation:
     path: str
-    type: Type
+    type: CelType
     count: int | None = 1
     """How many values one object can have at this schema node; None if no `maxItems` or
     `maxProperties` bounds it."""
@@ -47,7 +47,7 @@ class _Place:
     which rules out `oldSelf`."""
 
 
-def check(path: str, schema: Schema) -> list[Cause]:
+def check_validation_rules(path: str, schema: Schema) -> list[Cause]:
     """Return the errors in the `x-kubernetes-validations` of `schema`, located at `path`."""
     return [cause for step in check_in_steps(path, schema) for cause in step]
 
@@ -60,11 +60,13 @@ def check_in_steps(path: str, schema: Schema, stored: bytes = b"") -> Iterator[l
     `stored` is the JSON of the schemas that an update replaces; their expressions may stay.
     """
     costs: dict[str, int] = {}
-    for count, place in enumerate(_places(_Place(path, type_of(schema, resource=True))), 1):
+    for count, place in enumerate(
+        _walk_schema(_SchemaLocation(path, type_of(schema, resource=True))), 1
+    ):
         if count % PLACES_PER_STEP == 0:
             yield []
         for index, source in enumerate(place.type.schema.get(KEYWORD, ())):
-            at, rule = f"{place.path}.{KEYWORD}[{index}]", Rule(source, place.type)
+            at, rule = f"{place.path}.{KEYWORD}[{index}]", ValidationRule(source, place.type)
             wrong = list(check_fields(at, source, place.type.schema))
             yield wrong or list(_check_expressions(at, rule, place, costs, stored))
     total = sum(costs.values())
@@ -73,21 +75,23 @@ def check_in_steps(path: str, schema: Schema, stored: bytes = b"") -> Iterator[l
         yield [
             fields.forbidden(at, _CONTRIBUTED) for at in dearest if costs[at] >= _PER_SCHEMA / 100
         ]
-        yield [_too_expensive(path, _TOTAL, total, _PER_SCHEMA)]
+        yield [_cost_exceeded_error(path, _TOTAL, total, _PER_SCHEMA)]
 
 
-def _places(place: _Place) -> Iterator[_Place]:
+def _walk_schema(place: _SchemaLocation) -> Iterator[_SchemaLocation]:
     yield place
     typ = place.type
     for name, each in typ.properties.items():
-        yield from _places(replace(place, path=f"{place.path}.properties[{name}]", type=each))
+        yield from _walk_schema(replace(place, path=f"{place.path}.properties[{name}]", type=each))
     if typ.name in ("list", "map"):
         most = cost.declared_size(typ)
         count = None if most is None or place.count is None else most * place.count
         word = "items" if typ.name == "list" else "additionalProperties"
         unpaired = place.path if typ.name == "list" and typ.list_type != "map" else ""
-        below = _Place(f"{place.path}.{word}", typ.element, count, place.uncorrelatable or unpaired)
-        yield from _places(below)
+        below = _SchemaLocation(
+            f"{place.path}.{word}", typ.element_type, count, place.uncorrelatable or unpaired
+        )
+        yield from _walk_schema(below)
 
 
 def check_fields(at: str, source: Schema, schema: Schema) -> Iterator[Cause]:
@@ -116,36 +120,38 @@ def check_fields(at: str, source: Schema, schema: Schema) -> Iterator[Cause]:
     if "\n" in path or "\r" in path:
         yield fields.invalid(f"{at}.fieldPath", path, "must not contain line breaks")
     try:
-        jsonpath.follow(schema, path)
+        jsonpath.find_in_schema(schema, path)
     except ValueError:
         yield fields.invalid(f"{at}.fieldPath", path, "must be a valid path")
 
 
 def _check_expressions(
-    at: str, rule: Rule, place: _Place, costs: dict[str, int], stored: bytes
+    at: str, rule: ValidationRule, place: _SchemaLocation, costs: dict[str, int], stored: bytes
 ) -> Iterator[Cause]:
     for field in filter(rule.source.get, ("rule", "messageExpression")):
         path = f"{at}.{field}"
         try:
             checked, _ = rule.compile(field)
             if orjson.dumps(checked.text) not in stored:
-                later.check(checked)
+                later.check_like_kubernetes(checked)
         except CompileError as error:
             detail = str(error) if field == "rule" else f"{field} {error}"
             yield fields.invalid(path, rule.source, detail)
             if field == "rule":
                 yield from _check_old_self(at, rule, place, used=False)
             return
-        costs[path] = cost.estimate(checked, checked.root)
+        costs[path] = cost.estimate_cost(checked, checked.root)
         if field == "rule":
-            fitting = cost.REQUEST_BYTES // (cost.shortest(place.type) + 1)
+            fitting = cost.REQUEST_BYTES // (cost.min_json_size(place.type) + 1)
             costs[path] *= fitting if place.count is None else place.count
-            yield from _check_old_self(at, rule, place, used=checked.uses("oldSelf"))
+            yield from _check_old_self(at, rule, place, used=checked.uses_variable("oldSelf"))
         if costs[path] > _PER_RULE:
-            yield _too_expensive(path, f"estimated {field} cost", costs[path], _PER_RULE)
+            yield _cost_exceeded_error(path, f"estimated {field} cost", costs[path], _PER_RULE)
 
 
-def _check_old_self(at: str, rule: Rule, place: _Place, *, used: bool) -> Iterator[Cause]:
+def _check_old_self(
+    at: str, rule: ValidationRule, place: _SchemaLocation, *, used: bool
+) -> Iterator[Cause]:
     if used and place.uncorrelatable:
         detail = "oldSelf cannot be used on the uncorrelatable portion of the schema within "
         yield fields.invalid(f"{at}.rule", rule.source["rule"], detail + place.uncorrelatable)
@@ -154,7 +160,7 @@ def _check_old_self(at: str, rule: Rule, place: _Place, *, used: bool) -> Iterat
         yield fields.invalid(f"{at}.optionalOldSelf", rule.optional, detail)
 
 
-def _too_expensive(path: str, what: str, units: int, limit: int) -> Cause:
+def _cost_exceeded_error(path: str, what: str, units: int, limit: int) -> Cause:
     factor = min(units, 101 * limit) / limit
     times = "more than 100" if factor > 100 else f"{factor:.{6 if factor < 1.5 else 1}f}"
     return fields.forbidden(

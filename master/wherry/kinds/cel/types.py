@@ -32,30 +32,34 @@ _TEXT: Final = {"type": "string"}
 
 
 @dataclass(frozen=True, eq=False)
-class Type:
+class CelType:
     """A CEL type such as `int`, `list(string)` or `Quantity`; `schema` has an object's fields."""
 
     name: str
-    params: tuple["Type", ...] = ()
+    params: tuple["CelType", ...] = ()
     schema: Schema = field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"{self.name}({', '.join(map(str, self.params))})" if self.params else self.name
 
     @property
-    def element(self) -> "Type":
+    def element_type(self) -> "CelType":
         """Return the type of a list's items or of a map's values."""
         return self.params[-1] if self.name in ("list", "map") else DYN
 
     @cached_property
-    def properties(self) -> dict[str, "Type"]:
+    def properties(self) -> dict[str, "CelType"]:
         """Return the CEL types of an object's fields, keyed by their JSON names."""
         return {name: type_of(each) for name, each in self.schema.get("properties", {}).items()}
 
     @cached_property
-    def fields(self) -> dict[str, "Type"]:
+    def fields(self) -> dict[str, "CelType"]:
         """Return the CEL types of an object's fields, keyed by their escaped CEL names."""
-        return {word: each for name, each in self.properties.items() for word in escape(name)}
+        return {
+            word: each
+            for name, each in self.properties.items()
+            for word in escape_property_name(name)
+        }
 
     @property
     def list_type(self) -> str:
@@ -69,43 +73,43 @@ class Type:
 
 
 @dataclass(frozen=True, eq=False)
-class Record(Type):
+class RecordType(CelType):
     """An object type without a schema, such as that of a policy's `variables`."""
 
-    members: dict[str, Type] = field(default_factory=dict)
+    members: dict[str, CelType] = field(default_factory=dict)
 
     @cached_property
-    def fields(self) -> dict[str, Type]:
+    def fields(self) -> dict[str, CelType]:
         """Return the CEL types of the members."""
         return self.members
 
 
-DYN: Final = Type("dyn")
-STRING: Final = Type("string")
+DYN: Final = CelType("dyn")
+STRING: Final = CelType("string")
 
 
-def type_of(schema: Schema, *, resource: bool = False) -> Type:
+def type_of(schema: Schema, *, resource: bool = False) -> CelType:
     """Return the CEL type of an OpenAPI schema; `resource` marks a whole API object's schema."""
     if "$ref" in schema:
         if schema["$ref"] in (INT_OR_STRING, QUANTITY):
             return DYN
-        schema = kubernetes_schema().definitions.resolve(schema)
+        schema = kubernetes_schema().definitions.resolve_ref(schema)
     if resource or schema.get("x-kubernetes-embedded-resource"):
-        schema = _as_resource(schema)
+        schema = _with_resource_fields(schema)
     match schema.get("type", ""):
         case "array":
-            return Type("list", (type_of(schema.get("items", {})),), schema)
+            return CelType("list", (type_of(schema.get("items", {})),), schema)
         case "object" if isinstance(values := schema.get("additionalProperties"), dict):
-            return Type("map", (STRING, type_of(values)), schema)
+            return CelType("map", (STRING, type_of(values)), schema)
         case "object":
-            return Type("object", (), schema)
+            return CelType("object", (), schema)
         case "string":
-            return Type(_FORMATS.get(schema.get("format", ""), "string"), (), schema)
+            return CelType(_FORMATS.get(schema.get("format", ""), "string"), (), schema)
         case other:
-            return Type(_SCALARS.get(other, "dyn"), (), schema)
+            return CelType(_SCALARS.get(other, "dyn"), (), schema)
 
 
-def _as_resource(schema: Schema) -> Schema:
+def _with_resource_fields(schema: Schema) -> Schema:
     """Return `schema` with `apiVersion`, `kind`, `metadata.name` and `metadata.generateName`.
 
     A CEL rule can read these fields in every resource.
@@ -117,7 +121,7 @@ def _as_resource(schema: Schema) -> Schema:
     return schema | {"properties": properties}
 
 
-def escape(name: str) -> tuple[str, ...]:
+def escape_property_name(name: str) -> tuple[str, ...]:
     """Return the CEL identifiers of a property: `a__dash__b` for `a-b`, two for a keyword.
 
     The keyword `namespace`, for example, is both `namespace` and `__namespace__`.

@@ -19,7 +19,7 @@ one runs again too. If it is not innermost, it builds its list in slices:
 from typing import Final
 
 from wherry.kinds.cel import cost, tree
-from wherry.kinds.cel.rewrite import copy, replace, waive_copies
+from wherry.kinds.cel.rewrite import copy_tree, replace_with_template, waive_copy_cost
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _WIDTH: Final = 32
@@ -36,52 +36,56 @@ which Python cannot receive.
 _OPERATORS: Final = {"_&&_": "&&", "_||_": "||", "_+_": "+"}
 
 
-def unrolled(root: Expr, *, slices: bool) -> Expr:
+def unroll_loops(root: Expr, *, slices: bool) -> Expr:
     """Return a copy of a CEL tree with its innermost loops unrolled; the value is the same.
 
     With `slices`, the other loops build their lists in slices, and the tree nests more deeply.
     """
-    root = copy(root)
+    root = copy_tree(root)
     loops = [
-        (node, any(map(_iterates, tree.walk(node.loop.loop_step))))
+        (node, any(map(_is_real_loop, tree.walk(node.loop.loop_step))))
         for node in tree.walk(root)
-        if _iterates(node) and not node.loop.iter_var2
+        if _is_real_loop(node) and not node.loop.iter_var2
     ]
     for node, is_outer in loops:
-        if not is_outer and (operator := _operator(node.loop.loop_step)):
-            _unroll(node, operator)
+        if not is_outer and (operator := _accumulating_operator(node.loop.loop_step)):
+            _unroll_loop(node, operator)
         elif slices and tree.builds_list(node):
-            _slice(node)
+            _split_loop_into_slices(node)
     return root
 
 
-def _iterates(node: Expr) -> bool:
+def _is_real_loop(node: Expr) -> bool:
     """Tell whether a node is a real loop; `cel.bind` is represented as a loop over no elements."""
     return node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
 
 
-def _operator(step: Expr) -> str:
+def _accumulating_operator(step: Expr) -> str:
     if step.call.function == "_?_:_":
         step = step.call.args[1]
     joins = step.call.function in _OPERATORS and tree.is_accumulator(step.call.args[0])
     return _OPERATORS[step.call.function] if joins else ""
 
 
-def _slice(node: Expr) -> None:
-    waive_copies(node)
-    inner, over = copy(node), copy(node.loop.iter_range)
+def _split_loop_into_slices(node: Expr) -> None:
+    waive_copy_cost(node)
+    inner, over = copy_tree(node), copy_tree(node.loop.iter_range)
     end = f"(__i + 1) * {_SLICE}"
     part = f"__all.slice(__i * {_SLICE}, {end} < size(__all) ? {end} : size(__all))"
-    replace(inner.loop.iter_range, part)
+    replace_with_template(inner.loop.iter_range, part)
     whole = f"lists.range((size(__all) + {_SLICE - 1}) / {_SLICE}).map(__i, L).flatten(1)"
-    replace(node, f"cel.bind(__all, {_ELEMENTS}, {whole})", A=over, L=inner)
+    replace_with_template(node, f"cel.bind(__all, {_ELEMENTS}, {whole})", A=over, L=inner)
 
 
-def _unroll(node: Expr, operator: str) -> None:
-    waive_copies(node)
-    outer = copy(node)
+def _unroll_loop(node: Expr, operator: str) -> None:
+    waive_copy_cost(node)
+    outer = copy_tree(node)
     loop = outer.loop
-    over, first, step = copy(loop.iter_range), copy(loop.accu_init), copy(loop.loop_step)
+    over, first, step = (
+        copy_tree(loop.iter_range),
+        copy_tree(loop.accu_init),
+        copy_tree(loop.loop_step),
+    )
     accumulator = Expr()
     accumulator.ident.name = loop.accu_var
     inner = step.call.args[1] if step.call.function == "_?_:_" else step
@@ -95,7 +99,7 @@ def _unroll(node: Expr, operator: str) -> None:
     while len(terms) > 1:  # a balanced tree, because the depth is limited too
         terms = [f"({a} {operator} {b})" for a, b in zip(terms[::2], terms[1::2], strict=True)]
     added = f"[{terms[0]}]" if tree.builds_list(node) else terms[0]
-    replace(loop.loop_step, f"A {operator} {added}", A=accumulator, S=step, F=first)
+    replace_with_template(loop.loop_step, f"A {operator} {added}", A=accumulator, S=step, F=first)
     for each in tree.walk(loop.loop_step):
         if each.loop.accu_var == "__x":
             each.loop.accu_var = loop.iter_var
@@ -103,7 +107,7 @@ def _unroll(node: Expr, operator: str) -> None:
     loop.iter_var = "__i"
     indices = f"lists.range((size(__all) + {_WIDTH - 1}) / {_WIDTH})"
     if tree.builds_list(node):  # each iteration copies the list of the parts so far
-        replace(loop.result, "A.flatten(1)", A=accumulator)
+        replace_with_template(loop.result, "A.flatten(1)", A=accumulator)
         indices = f"__charge('{cost.LOOP}', [size(__all), size(__all) / 1000]) ? {indices} : null"
-    replace(loop.iter_range, indices)
-    replace(node, f"cel.bind(__all, {_ELEMENTS}, L)", A=over, L=outer)
+    replace_with_template(loop.iter_range, indices)
+    replace_with_template(node, f"cel.bind(__all, {_ELEMENTS}, L)", A=over, L=outer)

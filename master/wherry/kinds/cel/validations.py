@@ -12,14 +12,14 @@ from functools import cached_property
 from typing import Any
 
 from wherry.api.errors import Cause
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import BudgetError, CostError, ExpressionError
-from wherry.kinds.cel.rule import KEYWORD, Rule, RuleSet, activation_of
-from wherry.kinds.cel.rule_check import check, check_in_steps
-from wherry.kinds.cel.types import Schema, Type, type_of
+from wherry.kinds.cel.rule import KEYWORD, RuleSet, ValidationRule, activation_of
+from wherry.kinds.cel.rule_check import check_in_steps, check_validation_rules
+from wherry.kinds.cel.types import CelType, Schema, type_of
 from wherry.kinds.cel.values import Encoder, encoder_of
 
-__all__ = ["Validator", "check", "check_in_steps"]
+__all__ = ["Validator", "check_in_steps", "check_validation_rules"]
 
 
 class Validator:
@@ -29,7 +29,7 @@ class Validator:
     """
 
     def __init__(self, schema: Schema, *, root: bool = True) -> None:
-        self._root = _Node(type_of(schema, resource=root))
+        self._root = _SchemaNode(type_of(schema, resource=root))
 
     def __bool__(self) -> bool:
         return bool(self._root)
@@ -43,58 +43,68 @@ class Validator:
 
         `old` is the stored value in an update. `value` must have passed the schema's other checks.
         """
-        run = _Run()
+        run = _ValidationRun()
         self._root.validate(path, value, old, run, unchanged=False)
         return run.wrong
 
 
 @dataclass(slots=True)
-class _Run:
+class _ValidationRun:
     wrong: list[Cause] = field(default_factory=list)
-    budget: Budget = field(default_factory=Budget)
+    budget: CostBudget = field(default_factory=CostBudget)
     stopped: bool = False
 
 
-class _Node:
+class _SchemaNode:
     """A schema node with its CEL rules, and its children that have rules."""
 
-    def __init__(self, typ: Type) -> None:
+    def __init__(self, typ: CelType) -> None:
         self._type = typ
         self._rules = [
-            Rule(each, typ) for each in typ.schema.get(KEYWORD, ()) if each.get("rule", "").strip()
+            ValidationRule(each, typ)
+            for each in typ.schema.get(KEYWORD, ())
+            if each.get("rule", "").strip()
         ]
         self._sets: dict[tuple[bool, bool], RuleSet] = {}
         self._needs_old = any("oldSelf" in str(rule.source) for rule in self._rules)
-        self._properties = {k: node for k, each in typ.properties.items() if (node := _Node(each))}
-        self._element = _Node(typ.element) if typ.params else None
+        self._properties = {
+            k: node for k, each in typ.properties.items() if (node := _SchemaNode(each))
+        }
+        self._element = _SchemaNode(typ.element_type) if typ.params else None
 
     def __bool__(self) -> bool:
         return bool(self._rules or self._properties or self._element)
 
     @cached_property
-    def _encode(self) -> Encoder:
+    def _value_encoder(self) -> Encoder:
         return encoder_of(self._type)
 
     def compile_in_steps(self) -> Iterator[object]:
         yield from (rule.is_transition for rule in self._rules if "oldSelf" in rule.text)
         if self._rules:
             for paired, unchanged in ((False, False), (True, False), (True, True)):
-                rules = self._applying(paired=paired, unchanged=unchanged).first_evaluated()
+                rules = self._applicable_rules(
+                    paired=paired, unchanged=unchanged
+                ).always_evaluated_rules()
                 yield from (rule.compiles for rule in rules)
         for node in filter(None, (*self._properties.values(), self._element)):
             yield from node.compile_in_steps()
 
-    def validate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
+    def validate(
+        self, path: str, value: Any, old: Any, run: _ValidationRun, *, unchanged: bool
+    ) -> None:
         if value is None or run.stopped:
             return
         unchanged = unchanged or value == old
         if self._rules:
-            self._evaluate(path, value, old, run, unchanged=unchanged)
+            self._evaluate_rules(path, value, old, run, unchanged=unchanged)
         if self._properties or self._element:
-            for node, step, item, before in self._pairs(value, old):
+            for node, step, item, before in self._children_with_old_values(value, old):
                 node.validate(path + step, item, before, run, unchanged=unchanged)
 
-    def _pairs(self, value: Any, old: Any) -> Iterator[tuple["_Node", str, Any, Any]]:
+    def _children_with_old_values(
+        self, value: Any, old: Any
+    ) -> Iterator[tuple["_SchemaNode", str, Any, Any]]:
         if isinstance(value, dict):
             old = old if isinstance(old, dict) else {}
             for name, node in self._properties.items():
@@ -105,17 +115,19 @@ class _Node:
         elif isinstance(value, list) and self._element:
             keys = self._type.list_keys
             olds = (
-                {_key(item, keys): item for item in old} if keys and isinstance(old, list) else {}
+                {_list_item_key(item, keys): item for item in old}
+                if keys and isinstance(old, list)
+                else {}
             )
             for index, item in enumerate(value):
                 yield (
                     self._element,
                     f"[{index}]",
                     item,
-                    olds.get(_key(item, keys)) if olds else None,
+                    olds.get(_list_item_key(item, keys)) if olds else None,
                 )
 
-    def _applying(self, *, paired: bool, unchanged: bool) -> RuleSet:
+    def _applicable_rules(self, *, paired: bool, unchanged: bool) -> RuleSet:
         if (paired, unchanged) not in self._sets:
             rules = [
                 rule
@@ -126,23 +138,25 @@ class _Node:
             self._sets[paired, unchanged] = next(equal, None) or RuleSet(rules)
         return self._sets[paired, unchanged]
 
-    def _evaluate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
-        applying = self._applying(paired=old is not None, unchanged=unchanged)
+    def _evaluate_rules(
+        self, path: str, value: Any, old: Any, run: _ValidationRun, *, unchanged: bool
+    ) -> None:
+        applying = self._applicable_rules(paired=old is not None, unchanged=unchanged)
         if not applying.rules:
             return
-        before = self._encode(old) if self._needs_old and old is not None else None
-        activation = activation_of(self._encode(value), before)
-        for rule in applying.in_doubt(activation, run.budget):
+        before = self._value_encoder(old) if self._needs_old and old is not None else None
+        activation = activation_of(self._value_encoder(value), before)
+        for rule in applying.unproven_rules(activation, run.budget):
             try:
                 if not rule.holds(activation, run.budget):
                     message = rule.message(activation, run.budget)
-                    run.wrong.append(rule.violation(path, value, message))
+                    run.wrong.append(rule.violation_error(path, value, message))
             except ExpressionError as error:
-                run.wrong.append(rule.failure(path, error))
+                run.wrong.append(rule.evaluation_error(path, error))
                 if isinstance(error, CostError | BudgetError):
                     run.stopped = True
                     return
 
 
-def _key(item: Any, keys: list[str]) -> str:
+def _list_item_key(item: Any, keys: list[str]) -> str:
     return repr([item.get(key) for key in keys] if isinstance(item, dict) else item)

@@ -16,8 +16,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
 from wherry.kinds.cel.times import duration_ns
-from wherry.kinds.cel.types import Type, escape
-from wherry.kinds.custom.formats import duration_s
+from wherry.kinds.cel.types import CelType, escape_property_name
+from wherry.kinds.custom.formats import parse_duration_s
 
 Encoder = Callable[[Any], Any]
 
@@ -27,12 +27,12 @@ def _parse_duration(text: str) -> Duration:
     try:
         message.FromNanoseconds(duration_ns(text))
     except ValueError:  # such as `2 days`
-        message.FromTimedelta(timedelta(seconds=duration_s(text)))
+        message.FromTimedelta(timedelta(seconds=parse_duration_s(text)))
     return message
 
 
 def _parse_timestamp(text: str) -> Timestamp:
-    message = _timestamp(datetime.fromisoformat(text.upper()))
+    message = _to_timestamp_message(datetime.fromisoformat(text.upper()))
     if fraction := re.search(r"\.([0-9]{1,9})", text):
         message.nanos = int(fraction[1].ljust(9, "0"))
     return message
@@ -58,13 +58,13 @@ def encode_json(value: Any) -> Any:
     return encode(value) if b"\\u0000" in orjson.dumps(value) else value
 
 
-def _timestamp(value: datetime) -> Timestamp:
+def _to_timestamp_message(value: datetime) -> Timestamp:
     message = Timestamp()
     message.FromDatetime(value)
     return message
 
 
-def _duration(value: timedelta) -> Duration:
+def _to_duration_message(value: timedelta) -> Duration:
     message = Duration()
     message.FromTimedelta(value)
     return message
@@ -74,26 +74,26 @@ _ENCODERS: Final[dict[type, Encoder]] = {
     str: lambda text: StringValue(value=text) if "\0" in text else text,
     list: lambda items: [encode(item) for item in items],
     # A protobuf message cannot be a key, so a NUL in a key becomes the replacement character.
-    dict: lambda entries: {_key(key): encode(item) for key, item in entries.items()},
+    dict: lambda entries: {_encode_map_key(key): encode(item) for key, item in entries.items()},
     bytes: lambda data: BytesValue(value=data),
     bytearray: lambda data: BytesValue(value=bytes(data)),
-    datetime: _timestamp,
-    timedelta: _duration,
+    datetime: _to_timestamp_message,
+    timedelta: _to_duration_message,
 }
 
 
-def _key(key: Any) -> Any:
+def _encode_map_key(key: Any) -> Any:
     return key.replace("\0", "\N{REPLACEMENT CHARACTER}") if isinstance(key, str) else key
 
 
-def encoder_of(typ: Type) -> Encoder:
+def encoder_of(typ: CelType) -> Encoder:
     """Return a function that converts JSON values of type `typ` to what CEL rules see.
 
     String formats are parsed, field names are escaped, and null fields are left out. A value that
     does not fit the type (it was stored under an earlier schema) is passed on unconverted, so a
     rule that uses it fails.
     """
-    typed = _typed(typ)
+    typed = _typed_encoder(typ)
     if typed is None:
         return encode
 
@@ -106,20 +106,23 @@ def encoder_of(typ: Type) -> Encoder:
     return convert
 
 
-def _typed(typ: Type) -> Encoder | None:
+def _typed_encoder(typ: CelType) -> Encoder | None:
     if typ.name == "object":
-        return _object(typ)
+        return _object_encoder(typ)
     if typ.name in ("list", "map"):
-        each = encoder_of(typ.element)
+        each = encoder_of(typ.element_type)
         if typ.name == "list":
             return lambda items: [each(item) for item in items]
-        return lambda entries: {_key(key): each(item) for key, item in entries.items()}
+        return lambda entries: {_encode_map_key(key): each(item) for key, item in entries.items()}
     parse = _PARSERS.get(typ.name)
     return None if parse is None else lambda value: encode(parse(value))
 
 
-def _object(typ: Type) -> Encoder:
-    known = {name: (escape(name), encoder_of(each)) for name, each in typ.properties.items()}
+def _object_encoder(typ: CelType) -> Encoder:
+    known = {
+        name: (escape_property_name(name), encoder_of(each))
+        for name, each in typ.properties.items()
+    }
     times = {k for k, each in typ.properties.items() if each.name in ("duration", "timestamp")}
     keeps_unknown = typ.schema.get("x-kubernetes-preserve-unknown-fields")
 
@@ -138,7 +141,7 @@ def _object(typ: Type) -> Encoder:
                     out[f"!nanos {name}"] = value.nanos  # `unordered.py` gets only microseconds
             elif keeps_unknown:
                 # Equality compares them. The prefix keeps `a__dash__b` from passing for `a-b`.
-                out[f"?{_key(name)}"] = encode(value)
+                out[f"?{_encode_map_key(name)}"] = encode(value)
         return out
 
     return convert

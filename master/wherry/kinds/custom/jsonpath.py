@@ -62,7 +62,7 @@ def parse(path: str) -> Find:
         found = re.match(_STEP, rest)
         if found is None or found.lastgroup is None:
             raise ValueError(f"cannot read {rest!r}")
-        steps.append(_step(found.lastgroup, found[found.lastgroup]))
+        steps.append(_compile_step(found.lastgroup, found[found.lastgroup]))
         rest = rest[found.end() :]
 
     def find(value: Any) -> Iterable[Any]:
@@ -94,7 +94,7 @@ def syntax_error(path: str) -> str:
     return ""
 
 
-def follow(schema: Any, path: str, *, brackets: bool = True) -> tuple[str, dict[str, Any]]:
+def find_in_schema(schema: Any, path: str, *, brackets: bool = True) -> tuple[str, dict[str, Any]]:
     """Look up a simple JSONPath of field names, such as `.spec['a.b']`, in an OpenAPI schema.
 
     Return the path as field errors write it, and the field's schema. `brackets` allows `['name']`.
@@ -123,7 +123,7 @@ def follow(schema: Any, path: str, *, brackets: bool = True) -> tuple[str, dict[
     return written, schema
 
 
-def _step(kind: str, text: str) -> Find:
+def _compile_step(kind: str, text: str) -> Find:
     if kind in ("field", "quoted"):
         name = text.replace("\\", "")
         if not name:
@@ -131,15 +131,15 @@ def _step(kind: str, text: str) -> Find:
         return lambda value: (value[name],) if isinstance(value, dict) and name in value else ()
     if kind == "index":
         index = int(text or 0)
-        return _slice(index, index + 1 or None)
+        return _compile_slice(index, index + 1 or None)
     if kind == "slice":
-        return _slice(*(int(end) if end else None for end in text.split(":")))
+        return _compile_slice(*(int(end) if end else None for end in text.split(":")))
     if kind == "filter":
-        return _filter(text)
+        return _compile_filter(text)
     return _children if kind == "all" else _descendants
 
 
-def _slice(start: int | None, stop: int | None) -> Find:
+def _compile_slice(start: int | None, stop: int | None) -> Find:
     return lambda value: value[start:stop] if isinstance(value, list) else ()
 
 
@@ -155,7 +155,7 @@ def _descendants(value: Any) -> Iterator[Any]:
         yield from _descendants(child)
 
 
-def _filter(text: str) -> Find:
+def _compile_filter(text: str) -> Find:
     path, *compared = re.split(f"({'|'.join(_COMPARISONS)})", text, maxsplit=1)
     find = parse(path)
     if not compared:

@@ -19,7 +19,7 @@ _AS_IN_GO: Final = {
 
 
 @lru_cache(maxsize=1024)
-def compiled(pattern: str) -> Any:
+def compile_pattern(pattern: str) -> Any:
     """Compile `pattern` with RE2; the result has the methods of `re.Pattern`.
 
     Raises:

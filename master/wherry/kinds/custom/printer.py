@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from wherry.kinds.columns import UNKNOWN, Cell, Column, Columns, Obj, age, name_of
+from wherry.kinds.columns import UNKNOWN, Cell, Column, Columns, Obj, format_age, name_of
 from wherry.kinds.custom import jsonpath
-from wherry.kinds.custom.validation import canonical
+from wherry.kinds.custom.validation import canonical_json
 
 _AGE: Final = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}
 
@@ -13,7 +13,7 @@ _AGE: Final = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTim
 def columns_of(described: Sequence[Obj]) -> Columns:
     """Return the Name column and a CRD's `additionalPrinterColumns` (by default only Age)."""
     described = described or [_AGE]
-    cells = [_cell(each) for each in described]
+    cells = [_cell_function(each) for each in described]
     shown = [Column(**{k: v for k, v in each.items() if k != "jsonPath"}) for each in described]
     return Columns(
         (Column("Name", format="name"), *shown),
@@ -21,20 +21,20 @@ def columns_of(described: Sequence[Obj]) -> Columns:
     )
 
 
-def _cell(column: Obj) -> Cell:
+def _cell_function(column: Obj) -> Cell:
     try:
         find = jsonpath.parse(column["jsonPath"])
     except ValueError:  # upstream accepts such a definition too; its author got a warning
         return lambda _obj, _now: None
-    return lambda obj, now: _shown(column["type"], next(iter(find(obj)), None), now)
+    return lambda obj, now: _to_cell_value(column["type"], next(iter(find(obj)), None), now)
 
 
-def _shown(typ: str, value: Any, now: float) -> Any:
+def _to_cell_value(typ: str, value: Any, now: float) -> Any:
     """Convert `value` to a cell of the printer column type `typ`; None if it does not fit."""
     if typ == "string" and value is not None:
-        return value if isinstance(value, str) else canonical(value).decode()
+        return value if isinstance(value, str) else canonical_json(value).decode()
     if typ == "date" and isinstance(value, str):
-        text = age(value, now)
+        text = format_age(value, now)
         return "<invalid>" if value and text == UNKNOWN else text
     if typ == "integer" and type(value) in (int, float) and abs(value) < 2**63:
         return int(value)

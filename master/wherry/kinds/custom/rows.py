@@ -10,9 +10,9 @@ from wherry.api.kinds import Kind
 from wherry.kinds.cel.validations import Validator
 from wherry.kinds.custom.printer import columns_of
 from wherry.kinds.custom.status import storage_version
-from wherry.kinds.custom.structural import Structural
-from wherry.kinds.custom.validation import ROOT, same, validate
-from wherry.kinds.custom.version import CustomVersion, priority, value_at
+from wherry.kinds.custom.structural import StructuralSchema
+from wherry.kinds.custom.validation import ROOT, json_equal, validate
+from wherry.kinds.custom.version import CustomVersion, value_at, version_sort_key
 from wherry.kinds.resource import SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Strategy
@@ -39,29 +39,29 @@ class CustomStrategy(Strategy):
     any_finalizer = True
 
     def __init__(self, version: CustomVersion) -> None:
-        self._structural = version.structural
+        self._structural = version.structural_schema
         self._has_status = "status" in version.subresources
         self._scale = version.subresources.get("scale", {})
 
     @cached_property
-    def _rules(self) -> Validator:
+    def _cel_validator(self) -> Validator:
         return Validator(self._structural.schema)
 
     @cached_property
-    def _compiling(self) -> Iterator[object]:
-        return self._rules.compile_in_steps()
+    def _compile_steps(self) -> Iterator[object]:
+        return self._cel_validator.compile_in_steps()
 
-    def work_ahead(self, new: Object, old: Object | None) -> Iterator[object]:  # noqa: ARG002
+    def prevalidation_steps(self, new: Object, old: Object | None) -> Iterator[object]:  # noqa: ARG002
         """Return the steps that compile the CRD's CEL rules; concurrent writes share them."""
-        return self._compiling
+        return self._compile_steps
 
-    def is_change(self, new: Object, old: Object) -> bool:
+    def bumps_generation(self, new: Object, old: Object) -> bool:
         """Count a change of anything but the metadata as a new generation."""
-        return not same(new | {"metadata": None}, old | {"metadata": None})
+        return not json_equal(new | {"metadata": None}, old | {"metadata": None})
 
     def default(self, obj: Object) -> None:
         """Fill in a custom resource's defaults from its CRD's schema, in place."""
-        self._structural.default(obj)
+        self._structural.apply_defaults(obj)
 
     def prepare_create(self, obj: Object) -> None:
         """Drop the status if the definition has the status subresource."""
@@ -75,20 +75,20 @@ class CustomStrategy(Strategy):
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Fill in the schema's defaults for `status` in an update of the status subresource."""
-        new |= _status(self._structural.default(_status(new)))
+        new |= _status_only(self._structural.apply_defaults(_status_only(new)))
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Validate the whole object against the schema and its CEL rules."""
-        return self._with_rules(validate(self._structural.schema, "", obj), obj, None)
+        return self._with_cel_errors(validate(self._structural.schema, "", obj), obj, None)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Validate against schema and CEL rules; unchanged values are not checked (ratcheting)."""
-        return self._with_rules(validate(self._structural.schema, "", new, old), new, old)
+        return self._with_cel_errors(validate(self._structural.schema, "", new, old), new, old)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Validate the changed parts of the status against the schema and its CEL rules."""
-        schema = {"properties": _status(self._structural.schema.get("properties", {}))}
-        return self._with_rules(validate(schema, "", new, old), new, old)
+        schema = {"properties": _status_only(self._structural.schema.get("properties", {}))}
+        return self._with_cel_errors(validate(schema, "", new, old), new, old)
 
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of finalizer names that are not domain-qualified; built-in kinds refuse those."""
@@ -100,15 +100,17 @@ class CustomStrategy(Strategy):
             if names.check_finalizer("", name)
         ]
 
-    def _with_rules(self, found: Iterator[Cause], new: Object, old: Object | None) -> list[Cause]:
-        wrong = [*found, *self._scale_causes(new)]
-        if not self._rules:
+    def _with_cel_errors(
+        self, found: Iterator[Cause], new: Object, old: Object | None
+    ) -> list[Cause]:
+        wrong = [*found, *self._check_scale_fields(new)]
+        if not self._cel_validator:
             return wrong
         if any(cause.reason in _BEFORE_RULES for cause in wrong):
             return [*wrong, fields.invalid(ROOT, None, _NOT_CHECKED)]
-        return wrong + self._rules(new, old)
+        return wrong + self._cel_validator(new, old)
 
-    def _scale_causes(self, obj: Object) -> Iterator[Cause]:
+    def _check_scale_fields(self, obj: Object) -> Iterator[Cause]:
         for name, path in self._scale.items():
             value = value_at(obj, path)
             if value is None:
@@ -124,28 +126,28 @@ class CustomStrategy(Strategy):
                 )
 
 
-def _status(obj: Object) -> Object:
+def _status_only(obj: Object) -> Object:
     return {"status": obj["status"]} if "status" in obj else {}
 
 
-def stored_row(crd: Object) -> Resource:
+def storage_resource(crd: Object) -> Resource:
     """Return the `Resource` of a CRD's storage version, used for caching and never served."""
     spec = crd["spec"]
-    kind = _kind(spec, storage_version(spec))
+    kind = _kind_for_version(spec, storage_version(spec))
     return Resource(kind, storage_prefix=f"/registry/{kind.group}/{kind.plural}/")
 
 
-def served_rows(crd: Object) -> list[Resource]:
+def served_resources(crd: Object) -> list[Resource]:
     """Return one `Resource` for each served version of an established CRD."""
-    spec, stored = crd["spec"], stored_row(crd)
+    spec, stored = crd["spec"], storage_resource(crd)
     accepted = spec["names"] | {"shortNames": ()} | crd["status"].get("acceptedNames", {})
-    entries = {_kind(spec, entry["name"]): entry for entry in spec["versions"]}
+    entries = {_kind_for_version(spec, entry["name"]): entry for entry in spec["versions"]}
     schemas = {
-        kind.api_version: Structural(entry["schema"]["openAPIV3Schema"], root=True)
+        kind.api_version: StructuralSchema(entry["schema"]["openAPIV3Schema"], root=True)
         for kind, entry in entries.items()
     }
 
-    def row(kind: Kind, entry: Object) -> Resource:
+    def build_resource(kind: Kind, entry: Object) -> Resource:
         version = CustomVersion(
             uid=crd["metadata"]["uid"],
             names=accepted,
@@ -164,21 +166,21 @@ def served_rows(crd: Object) -> list[Resource]:
             categories=tuple(accepted.get("categories", ())),
             subresources=tuple(s for s in (STATUS, SCALE) if s.name in version.subresources),
             field_selectors=tuple(f["jsonPath"][1:] for f in entry.get("selectableFields", ())),
-            deprecated=_deprecation(spec, kind, entry) if entry.get("deprecated") else "",
+            deprecated=_deprecation_warning(spec, kind, entry) if entry.get("deprecated") else "",
             custom=version,
         )
 
-    return [row(kind, entry) for kind, entry in entries.items() if entry["served"]]
+    return [build_resource(kind, entry) for kind, entry in entries.items() if entry["served"]]
 
 
-def _kind(spec: Object, version: str) -> Kind:
+def _kind_for_version(spec: Object, version: str) -> Kind:
     named = spec["names"]
     return Kind(spec["group"], version, named["kind"], named["plural"], spec["scope"] != "Cluster")
 
 
-def _deprecation(spec: Object, kind: Kind, entry: Object) -> str:
+def _deprecation_warning(spec: Object, kind: Kind, entry: Object) -> str:
     current = [v["name"] for v in spec["versions"] if v["served"] and not v.get("deprecated")]
-    best = min([kind.version, *current], key=priority)
+    best = min([kind.version, *current], key=version_sort_key)
     advice = f"; use {kind.group}/{best} {kind.kind}" if best != kind.version else ""
     return (
         entry.get("deprecationWarning") or f"{kind.api_version} {kind.kind} is deprecated{advice}"

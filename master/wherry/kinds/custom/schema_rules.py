@@ -18,7 +18,7 @@ from wherry.api.errors import Cause
 from wherry.kinds.cel import validations
 from wherry.kinds.cel.rule import KEYWORD
 from wherry.kinds.cel.rule_check import PLACES_PER_STEP, check_fields
-from wherry.kinds.custom.pattern import compiled
+from wherry.kinds.custom.pattern import compile_pattern
 from wherry.kinds.custom.structural import (
     EMBEDDED,
     HEAD,
@@ -28,11 +28,11 @@ from wherry.kinds.custom.structural import (
     MAP_TYPE,
     PRESERVE,
     Schema,
-    Structural,
+    StructuralSchema,
 )
 from wherry.kinds.custom.validation import ROOT, check_embedded, validate
 from wherry.kinds.rules import fields
-from wherry.kinds.schema.problem import Report
+from wherry.kinds.schema.problem import TypeCheckReport
 
 _CHOICES: Final = {
     "type": ("array", "boolean", "integer", "number", "object", "string"),
@@ -65,8 +65,8 @@ _checked: ContextVar[dict[tuple[str, bool], list[Cause]]] = ContextVar("checked 
 
 
 @contextmanager
-def remembering() -> Iterator[None]:
-    """Cache, within the `with` block, the errors that `check_ahead` finds in CRD schemas.
+def caching_schema_errors() -> Iterator[None]:
+    """Cache, within the `with` block, the errors that `precheck_schema` finds in CRD schemas.
 
     Each schema of a request is then checked only once.
     """
@@ -78,7 +78,7 @@ def remembering() -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class SubmittedSchema:
     """An `openAPIV3Schema` of a CRD that is being created or updated, with its field path.
 
     `has_status` says that the version has the status subresource. `stored` is the JSON of the
@@ -91,19 +91,21 @@ class Written:
     stored: bytes
 
 
-def check_schema(written: Written) -> list[Cause]:
-    """Return the field errors of a CRD's schema, from the cache if `check_ahead` has run."""
+def check_schema(written: SubmittedSchema) -> list[Cause]:
+    """Return the field errors of a CRD's schema, from the cache if `precheck_schema` has run."""
     known = _checked.get({}).get((written.path, written.has_status))
-    return [cause for step in _steps(written) for cause in step] if known is None else known
+    return (
+        [cause for step in _check_in_steps(written) for cause in step] if known is None else known
+    )
 
 
-def check_ahead(written: Written) -> Iterator[None]:
+def precheck_schema(written: SubmittedSchema) -> Iterator[None]:
     """Check a CRD's schema in short steps, and cache the errors for `check_schema`."""
     checked, key = _checked.get(), (written.path, written.has_status)
     if key in checked:
         return
     wrong: list[Cause] = []
-    for step in _steps(written):
+    for step in _check_in_steps(written):
         wrong += step
         if len(wrong) >= fields.MAX_CAUSES:
             break
@@ -111,33 +113,35 @@ def check_ahead(written: Written) -> Iterator[None]:
     checked[key] = wrong[: fields.MAX_CAUSES]
 
 
-def _steps(written: Written) -> Iterator[list[Cause]]:
+def _check_in_steps(written: SubmittedSchema) -> Iterator[list[Cause]]:
     """Check a CRD's schema step by step, yielding each step's errors.
 
     The stages are keywords, structure, defaults and CEL rules; an error can skip the later stages.
     """
     path, schema = written.path, written.schema
-    at_root = list(_with_status(path, schema)) if written.has_status else []
+    at_root = list(_check_root_with_status(path, schema)) if written.has_status else []
     if schema.get("nullable"):
         at_root.append(fields.forbidden(f"{path}.nullable", "nullable cannot be true at the root"))
     yield at_root
     words: set[str] = set()
-    is_clean = yield from _passes(_keywords(path, schema, words))
+    is_clean = yield from _run_check_steps(_check_keywords(path, schema, words))
     if "$schema" in words and is_clean and not at_root:
         yield [fields.invalid(path, "", "OpenAPIV3Schema 'schema' is not supported")]
     if words - {_EMPTY}:
         return
-    is_structural = yield from _passes(_structural(path, schema))
+    is_structural = yield from _run_check_steps(_check_structural(path, schema))
     if words or not is_structural:
         return
     has_defaults = b'"default":' in orjson.dumps(schema)  # most large schemas have none
-    if has_defaults and not (yield from _passes(_defaults(path, Structural(schema, root=True)))):
+    if has_defaults and not (
+        yield from _run_check_steps(_check_defaults(path, StructuralSchema(schema, root=True)))
+    ):
         return
     if is_clean:
         yield from validations.check_in_steps(path, schema, written.stored)
 
 
-def _passes(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
+def _run_check_steps(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
     """Yield the errors of each step, and return whether there were none."""
     found = False
     for step in steps:
@@ -146,56 +150,60 @@ def _passes(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
     return not found
 
 
-def _keywords(path: str, schema: Schema, refused: set[str]) -> Iterator[list[Cause]]:
+def _check_keywords(path: str, schema: Schema, refused: set[str]) -> Iterator[list[Cause]]:
     """Yield errors in the keywords of a CRD's schema; add unsupported keywords to `refused`."""
-    wrong = list(_head_defaults(path, schema))
-    for count, (at, each) in enumerate(everywhere(path, schema), 1):
-        for word, cause in _unsupported(at, each):
+    wrong = list(_forbid_meta_defaults(path, schema))
+    for count, (at, each) in enumerate(walk_all_nodes(path, schema), 1):
+        for word, cause in _unsupported_keyword_errors(at, each):
             is_empty = each[word] in ("", [], {}) and word != "additionalItems"
             refused.add(_EMPTY if is_empty else word)
             wrong.append(cause)
         if "$schema" in each:
             refused.add("$schema")
-        wrong += [*_words(at, each), *_list(at, each)]
+        wrong += [*_check_keyword_values(at, each), *_check_list_type(at, each)]
         if count % PLACES_PER_STEP == 0:
             yield wrong
             wrong = []
     yield wrong
 
 
-def _structural(path: str, schema: Schema) -> Iterator[list[Cause]]:
-    wrong = list(_root(path, schema))
-    for count, (at, each) in enumerate(places(path, schema), 1):
-        wrong += [*_pattern(at, each), *_type(at, each), *_branches(at, each)]
+def _check_structural(path: str, schema: Schema) -> Iterator[list[Cause]]:
+    wrong = list(_check_root(path, schema))
+    for count, (at, each) in enumerate(walk_structural_nodes(path, schema), 1):
+        wrong += [
+            *_check_pattern(at, each),
+            *_check_type(at, each),
+            *_check_junctor_branches(at, each),
+        ]
         if each is schema or each.get(EMBEDDED):
-            wrong += _head(at, each)
+            wrong += _check_meta_properties(at, each)
         if count % PLACES_PER_STEP == 0:
             yield wrong
             wrong = []
     yield wrong
 
 
-def everywhere(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
+def walk_all_nodes(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
     """Yield the path and schema of every node, even in `anyOf` etc. and unsupported keywords."""
     yield path, schema
-    below = _children(schema) | dict(_alternatives(schema))
+    below = _child_schemas(schema) | dict(_junctor_branches(schema))
     for word in ("definitions", "dependencies"):
         below |= {f"{word}[{name}]": each for name, each in schema.get(word, {}).items()}
     if isinstance(schema.get("items"), list):
         below |= {f"items[{index}]": each for index, each in enumerate(schema["items"])}
     for step, child in below.items():
         if isinstance(child, dict):
-            yield from everywhere(f"{path}.{step}", child)
+            yield from walk_all_nodes(f"{path}.{step}", child)
 
 
-def places(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
+def walk_structural_nodes(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
     """Yield path and schema of every node, except inside `allOf`, `anyOf`, `oneOf` and `not`."""
     yield path, schema
-    for step, child in _children(schema).items():
-        yield from places(f"{path}.{step}", child)
+    for step, child in _child_schemas(schema).items():
+        yield from walk_structural_nodes(f"{path}.{step}", child)
 
 
-def _children(schema: Schema) -> dict[str, Schema]:
+def _child_schemas(schema: Schema) -> dict[str, Schema]:
     found = {f"properties[{name}]": each for name, each in schema.get("properties", {}).items()}
     for word in ("additionalProperties", "items"):
         if isinstance(schema.get(word), dict):
@@ -203,7 +211,7 @@ def _children(schema: Schema) -> dict[str, Schema]:
     return found
 
 
-def _alternatives(schema: Schema) -> Iterator[tuple[str, Schema]]:
+def _junctor_branches(schema: Schema) -> Iterator[tuple[str, Schema]]:
     for word in ("allOf", "anyOf", "oneOf"):
         if word in schema and (word, schema[word]) != ("anyOf", _INT_OR_STRING):
             yield from ((f"{word}[{index}]", each) for index, each in enumerate(schema[word]))
@@ -211,7 +219,9 @@ def _alternatives(schema: Schema) -> Iterator[tuple[str, Schema]]:
         yield "not", schema["not"]
 
 
-def _must_be(path: str, schema: Schema, word: str, wanted: str, why: str) -> Iterator[Cause]:
+def _require_keyword_value(
+    path: str, schema: Schema, word: str, wanted: str, why: str
+) -> Iterator[Cause]:
     found, detail = schema.get(word), f"must be {wanted} {why}"
     if not found:
         yield fields.required(f"{path}.{word}", detail)
@@ -219,7 +229,7 @@ def _must_be(path: str, schema: Schema, word: str, wanted: str, why: str) -> Ite
         yield fields.invalid(f"{path}.{word}", found, detail)
 
 
-def _with_status(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_root_with_status(path: str, schema: Schema) -> Iterator[Cause]:
     why = "at the root of the schema if the status subresource is enabled"
     others = schema.keys() - _WITH_STATUS
     if schema.get("type", "object") != "object" and others.isdisjoint(("id", "$schema", "$ref")):
@@ -231,13 +241,13 @@ def _with_status(path: str, schema: Schema) -> Iterator[Cause]:
         yield fields.invalid(path, found, f"only [{allowed}] fields are allowed {why}")
 
 
-def _root(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_root(path: str, schema: Schema) -> Iterator[Cause]:
     if schema.get("type"):
-        yield from _must_be(path, schema, "type", "object", "at the root")
+        yield from _require_keyword_value(path, schema, "type", "object", "at the root")
     if "additionalProperties" in schema:
         yield fields.forbidden(f"{path}.additionalProperties", "must not be used at the root")
-    for step, branch in _alternatives(schema):
-        yield from _specified(path, schema, f"{path}.{step}", branch)
+    for step, branch in _junctor_branches(schema):
+        yield from _check_branch_fields_defined(path, schema, f"{path}.{step}", branch)
     meta = schema.get("properties", {}).get("metadata", {})
     words = {word for word, value in meta.items() if value} - {"type", "properties", "default"}
     if words or meta.get("properties", {}).keys() - {"name", "generateName"}:
@@ -245,29 +255,33 @@ def _root(path: str, schema: Schema) -> Iterator[Cause]:
         yield fields.forbidden(f"{path}.properties[metadata]", detail)
 
 
-def _head_defaults(path: str, schema: Schema) -> Iterator[Cause]:
+def _forbid_meta_defaults(path: str, schema: Schema) -> Iterator[Cause]:
     properties = schema.get("properties", {})
     for name in HEAD:
-        for at, each in everywhere(f"{path}.properties[{name}]", properties.get(name, {})):
+        for at, each in walk_all_nodes(f"{path}.properties[{name}]", properties.get(name, {})):
             if "default" in each:
                 yield fields.forbidden(f"{at}.default", f"must not be set in top-level {name}")
 
 
-def _specified(path: str, schema: Schema, at: str, branch: Schema) -> Iterator[Cause]:
+def _check_branch_fields_defined(
+    path: str, schema: Schema, at: str, branch: Schema
+) -> Iterator[Cause]:
     """Refuse a field that `anyOf` or the like mentions but the enclosing schema does not define."""
-    known = _children(schema)
-    for step, child in _children(branch).items():
+    known = _child_schemas(schema)
+    for step, child in _child_schemas(branch).items():
         if step == "additionalProperties":
             continue  # no branch may have it
         if step in known:
-            yield from _specified(f"{path}.{step}", known[step], f"{at}.{step}", child)
+            yield from _check_branch_fields_defined(
+                f"{path}.{step}", known[step], f"{at}.{step}", child
+            )
         else:
             yield fields.required(f"{path}.{step}", f"because it is defined in {at}.{step}")
-    for step, inner in _alternatives(branch):
-        yield from _specified(path, schema, f"{at}.{step}", inner)
+    for step, inner in _junctor_branches(branch):
+        yield from _check_branch_fields_defined(path, schema, f"{at}.{step}", inner)
 
 
-def _unsupported(path: str, schema: Schema) -> Iterator[tuple[str, Cause]]:
+def _unsupported_keyword_errors(path: str, schema: Schema) -> Iterator[tuple[str, Cause]]:
     for word in filter(schema.__contains__, _UNSUPPORTED):
         yield word, fields.forbidden(f"{path}.{word}", f"{word} is not supported")
     if isinstance(schema.get("items"), list):
@@ -277,7 +291,7 @@ def _unsupported(path: str, schema: Schema) -> Iterator[tuple[str, Cause]]:
         yield PRESERVE, fields.invalid(f"{path}.{PRESERVE}", preserves, "must be true or undefined")
 
 
-def _words(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_keyword_values(path: str, schema: Schema) -> Iterator[Cause]:
     for word, choices in _CHOICES.items():
         if word in schema and schema[word] not in choices:
             yield fields.unsupported(f"{path}.{word}", schema[word], choices)
@@ -292,23 +306,25 @@ def _words(path: str, schema: Schema) -> Iterator[Cause]:
         yield fields.forbidden(f"{path}.additionalProperties", detail)
     for word, wanted in ((MAP_TYPE, "object"), (LIST_TYPE, "array")):
         if word in schema:
-            yield from _must_be(path, schema, "type", wanted, f"if {word} is specified")
+            yield from _require_keyword_value(
+                path, schema, "type", wanted, f"if {word} is specified"
+            )
     for index, rule in enumerate(schema.get(KEYWORD, ())):
         yield from check_fields(f"{path}.{KEYWORD}[{index}]", rule, schema)
 
 
-def _pattern(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_pattern(path: str, schema: Schema) -> Iterator[Cause]:
     if pattern := schema.get("pattern"):
         try:
-            compiled(pattern)
+            compile_pattern(pattern)
         except ValueError as error:
             detail = f"must be a valid regular expression, but isn't: {error}"
             yield fields.invalid(f"{path}.pattern", pattern, detail)
 
 
-def _type(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_type(path: str, schema: Schema) -> Iterator[Cause]:
     if schema.get(EMBEDDED):
-        yield from _embedded(path, schema)
+        yield from _check_embedded_resource(path, schema)
     elif not (schema.get("type") or schema.get(INT_OR_STRING) or schema.get(PRESERVE)):
         where = {"openAPIV3Schema": "at the root", "items": "for specified array items"}.get(
             path.rpartition(".")[2], "for specified object fields"
@@ -322,8 +338,8 @@ def _type(path: str, schema: Schema) -> Iterator[Cause]:
             yield fields.invalid(f"{path}.{word}", schema[word], detail)
 
 
-def _embedded(path: str, schema: Schema) -> Iterator[Cause]:
-    yield from _must_be(path, schema, "type", "object", f"if {EMBEDDED} is true")
+def _check_embedded_resource(path: str, schema: Schema) -> Iterator[Cause]:
+    yield from _require_keyword_value(path, schema, "type", "object", f"if {EMBEDDED} is true")
     if "additionalProperties" in schema:
         detail = f"must not be used if {EMBEDDED} is set"
         yield fields.forbidden(f"{path}.additionalProperties", detail)
@@ -332,17 +348,19 @@ def _embedded(path: str, schema: Schema) -> Iterator[Cause]:
         yield fields.required(f"{path}.properties", detail)
 
 
-def _head(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_meta_properties(path: str, schema: Schema) -> Iterator[Cause]:
     for name, wanted in zip(HEAD, ("string", "string", "object"), strict=True):
         each = schema.get("properties", {}).get(name)
         if each is not None and (found := each.get("type", "")) != wanted:
             yield fields.invalid(f"{path}.properties[{name}].type", found, f"must be {wanted}")
 
 
-def _list(path: str, schema: Schema) -> Iterator[Cause]:
+def _check_list_type(path: str, schema: Schema) -> Iterator[Cause]:
     listed, items = schema.get(LIST_TYPE), schema.get("items")
     if schema.get(LIST_KEYS):
-        yield from _must_be(path, schema, LIST_TYPE, "map", f"if {LIST_KEYS} is non-empty")
+        yield from _require_keyword_value(
+            path, schema, LIST_TYPE, "map", f"if {LIST_KEYS} is non-empty"
+        )
     if listed == "map":
         if not schema.get(LIST_KEYS):
             yield fields.required(f"{path}.{LIST_KEYS}", f"must not be empty if {LIST_TYPE} is map")
@@ -354,15 +372,17 @@ def _list(path: str, schema: Schema) -> Iterator[Cause]:
     if items.get("nullable"):
         yield fields.forbidden(f"{at}.nullable", f"cannot be nullable when {LIST_TYPE} is {listed}")
     if listed == "map":
-        yield from _must_be(at, items, "type", "object", f"if parent array's {LIST_TYPE} is map")
-        yield from _keys(path, schema.get(LIST_KEYS, []), items)
+        yield from _require_keyword_value(
+            at, items, "type", "object", f"if parent array's {LIST_TYPE} is map"
+        )
+        yield from _check_list_map_keys(path, schema.get(LIST_KEYS, []), items)
     elif items.get("type") == "object":
-        yield from _must_be(at, items, MAP_TYPE, "atomic", in_set)
+        yield from _require_keyword_value(at, items, MAP_TYPE, "atomic", in_set)
     elif LIST_TYPE in items:
-        yield from _must_be(at, items, LIST_TYPE, "atomic", in_set)
+        yield from _require_keyword_value(at, items, LIST_TYPE, "atomic", in_set)
 
 
-def _keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
+def _check_list_map_keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
     listed, since = f"{path}.{LIST_KEYS}", f"this property is in {LIST_KEYS}, so it"
     if len(set(keys)) < len(keys):
         yield fields.invalid(listed, keys, "must not contain duplicate entries")
@@ -380,41 +400,41 @@ def _keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
             yield fields.required(f"{at}.default", detail)
 
 
-def _branches(path: str, schema: Schema) -> Iterator[Cause]:
-    for step, branch in _alternatives(schema):
-        for at, each in places(f"{path}.{step}", branch):
+def _check_junctor_branches(path: str, schema: Schema) -> Iterator[Cause]:
+    for step, branch in _junctor_branches(schema):
+        for at, each in walk_structural_nodes(f"{path}.{step}", branch):
             if ".additionalProperties" in at.removeprefix(path):
                 continue  # it is refused as a whole
-            yield from _pattern(at, each)
+            yield from _check_pattern(at, each)
             for word, state in _NOT_IN_BRANCHES.items():
-                if each.get(word) or (state == "undefined" and _is_given(each, word)):
+                if each.get(word) or (state == "undefined" and _has_keyword(each, word)):
                     yield fields.forbidden(f"{at}.{word}", f"must be {state} to be structural")
             if "metadata" in each.get("properties", ()):
                 detail = "must not be specified in a nested context"
                 yield fields.forbidden(f"{at}.properties[metadata]", detail)
-            yield from _branches(at, each)
+            yield from _check_junctor_branches(at, each)
 
 
-def _is_given(schema: Schema, word: str) -> bool:
+def _has_keyword(schema: Schema, word: str) -> bool:
     return word in schema and (word, schema[word]) != ("additionalProperties", False)
 
 
-def _defaults(path: str, node: Structural) -> Iterator[list[Cause]]:
+def _check_defaults(path: str, node: StructuralSchema) -> Iterator[list[Cause]]:
     """Yield the errors in a CRD schema's `default` values.
 
     As in Kubernetes, defaults below `additionalProperties` are checked only in objects that get
     them.
     """
     if "default" in node.schema:
-        yield _default(f"{path}.default", node, node.schema["default"])
+        yield _check_default(f"{path}.default", node, node.schema["default"])
     for name, child in node.properties.items():
-        yield from _defaults(f"{path}.properties[{name}]", child)
+        yield from _check_defaults(f"{path}.properties[{name}]", child)
     if "items" in node.schema:
-        yield from _defaults(f"{path}.items", node.items)
+        yield from _check_defaults(f"{path}.items", node.items)
 
 
-def _default(path: str, node: Structural, default: Any) -> list[Cause]:
-    report = Report()
+def _check_default(path: str, node: StructuralSchema, default: Any) -> list[Cause]:
+    report = TypeCheckReport()
     value = node.prune(default, None, report)
     if report.problems:
         detail = f"must result in valid metadata: {report.problems[0].message}"

@@ -40,9 +40,12 @@ def reconcile(crd: Object, taken: Iterable[Object], *, now: float) -> Object:
     `taken` holds the accepted names of the other CRDs in the API group. It is read only if `crd`
     asks for a new name, so a pass over all CRDs takes linear time.
     """
-    accepted, verdict = _names(crd, taken)
-    verdicts = {"NamesAccepted": verdict, "Established": _established(crd, named=verdict[0])}
-    if (approved := approval(crd)) is not None:
+    accepted, verdict = _accept_names(crd, taken)
+    verdicts = {
+        "NamesAccepted": verdict,
+        "Established": _established_condition(crd, named=verdict[0]),
+    }
+    if (approved := api_approval_condition(crd)) is not None:
         verdicts["KubernetesAPIApprovalPolicyConformant"] = approved
     if "deletionTimestamp" in crd["metadata"]:
         verdicts["Terminating"] = (
@@ -51,45 +54,45 @@ def reconcile(crd: Object, taken: Iterable[Object], *, now: float) -> Object:
             else (False, "InstanceDeletionCompleted", "removed all instances")
         )
     status = crd.get("status", {})
-    conditions = list(_conditions(status.get("conditions", ()), verdicts, format_time(now)))
+    conditions = list(_merge_conditions(status.get("conditions", ()), verdicts, format_time(now)))
     return {**status, "acceptedNames": accepted, "conditions": conditions}
 
 
-def _names(crd: Object, taken: Iterable[Object]) -> tuple[Object, Verdict]:
+def _accept_names(crd: Object, taken: Iterable[Object]) -> tuple[Object, Verdict]:
     wanted, had = crd["spec"]["names"], crd.get("status", {}).get("acceptedNames", {})
     accepted, verdict = dict(wanted), (True, "NoConflicts", "no conflicts found")
     others = () if wanted == had else tuple(taken)
     for rivals in _RIVALS:
-        used = {name for other in others for field in rivals for name in _listed(other, field)}
+        used = {name for other in others for field in rivals for name in _name_set(other, field)}
         for field in rivals:
-            if conflicts := (_listed(wanted, field) - _listed(had, field)) & used:
+            if conflicts := (_name_set(wanted, field) - _name_set(had, field)) & used:
                 accepted[field] = had.get(field)
                 message = ", ".join(f'"{name}" is already in use' for name in sorted(conflicts))
                 verdict = (False, f"{field[0].upper()}{field[1:]}Conflict", message)
     return {"plural": "", "kind": ""} | {k: v for k, v in accepted.items() if v}, verdict
 
 
-def _listed(names: Object, field: str) -> set[str]:
+def _name_set(names: Object, field: str) -> set[str]:
     found = names.get(field) or ()
     return {found} if isinstance(found, str) else set(found)
 
 
-def _established(crd: Object, *, named: bool) -> Verdict:
+def _established_condition(crd: Object, *, named: bool) -> Verdict:
     if not is_established(crd):
         if not named:
             return False, "NotAccepted", "not all names are accepted"
-        if has_bad_bundle(crd):
+        if has_invalid_ca_bundle(crd):
             return False, "InvalidCABundle", "The conversion webhook CABundle is invalid"
     return True, "InitialNamesAccepted", "the initial names have been accepted"
 
 
-def has_bad_bundle(crd: Object) -> bool:
+def has_invalid_ca_bundle(crd: Object) -> bool:
     """Tell whether the conversion webhook has a `caBundle` without certificates."""
     bundle = crd["spec"]["conversion"].get("webhook", {}).get("clientConfig", {}).get("caBundle")
-    return bool(bundle) and not any(pem.blocks(base64.b64decode(bundle)))
+    return bool(bundle) and not any(pem.parse_pem_blocks(base64.b64decode(bundle)))
 
 
-def approval(crd: Object) -> Verdict | None:
+def api_approval_condition(crd: Object) -> Verdict | None:
     """Return a CRD's `KubernetesAPIApprovalPolicyConformant` as (status, reason, message).
 
     The result is None unless the CRD's group is under `k8s.io` or `kubernetes.io`.
@@ -109,7 +112,9 @@ def approval(crd: Object) -> Verdict | None:
     return False, "InvalidAnnotation", f"{must} {how}, {see}"
 
 
-def _conditions(old: Sequence[Object], verdicts: dict[str, Verdict], now: str) -> Iterator[Object]:
+def _merge_conditions(
+    old: Sequence[Object], verdicts: dict[str, Verdict], now: str
+) -> Iterator[Object]:
     """Yield a CRD's conditions: those in `verdicts`, then the `old` ones of other types.
 
     A condition whose status is unchanged keeps its `lastTransitionTime`.

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import OBJECT_META
-from wherry.kinds.schema.problem import Path, Report, format_path
+from wherry.kinds.schema.problem import Path, TypeCheckReport, format_path
 
 Schema = dict[str, Any]
 PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
@@ -27,7 +27,7 @@ HEAD: Final = ("apiVersion", "kind", "metadata")
 """The fields that a resource has whatever its schema says."""
 
 
-class Structural:
+class StructuralSchema:
     """A node of a CRD's structural schema, which prunes and defaults values.
 
     Its children are built at first use: objects use few of them.
@@ -46,30 +46,32 @@ class Structural:
         self._preserves = in_head or bool(schema.get(PRESERVE))
 
     @cached_property
-    def properties(self) -> dict[str, "Structural"]:
+    def properties(self) -> dict[str, "StructuralSchema"]:
         """The schema nodes of an object's fields, by field name."""
         return {
-            name: Structural(each, in_head=self.in_head or (self.is_resource and name in HEAD))
+            name: StructuralSchema(
+                each, in_head=self.in_head or (self.is_resource and name in HEAD)
+            )
             for name, each in self.schema.get("properties", {}).items()
         }
 
     @cached_property
-    def values(self) -> "Structural | None":
+    def additional_properties(self) -> "StructuralSchema | None":
         """The schema node of a map's values (`additionalProperties`); None if there is none."""
         values = self.schema.get("additionalProperties")
         if isinstance(values, bool):
             values = {"nullable": True}
-        return None if values is None else Structural(values, in_head=self.in_head)
+        return None if values is None else StructuralSchema(values, in_head=self.in_head)
 
     @cached_property
-    def items(self) -> "Structural":
+    def items(self) -> "StructuralSchema":
         """The schema node of a list's items, which inherits the preserving of unknown fields."""
         items = self.schema.get("items", {})
-        return Structural(
+        return StructuralSchema(
             items | {PRESERVE: True} if self._preserves else items, in_head=self.in_head
         )
 
-    def prune(self, value: Any, path: Path, report: Report) -> Any:
+    def prune(self, value: Any, path: Path, report: TypeCheckReport) -> Any:
         """Return a copy of `value` without the fields that the schema does not define.
 
         `report` collects the paths of those fields, and type errors in `metadata`.
@@ -82,13 +84,15 @@ class Structural:
             return int(value)  # as Go writes it: its typed clients cannot read 1.0 as an integer
         return value
 
-    def _prune_fields(self, value: dict[str, Any], path: Path, report: Report) -> dict[str, Any]:
+    def _prune_fields(
+        self, value: dict[str, Any], path: Path, report: TypeCheckReport
+    ) -> dict[str, Any]:
         out = {}
         for name, item in value.items():
-            below = self.properties.get(name, self.values)
+            below = self.properties.get(name, self.additional_properties)
             if self.is_resource and name in HEAD:
                 check = (
-                    kubernetes_schema().named(OBJECT_META)
+                    kubernetes_schema().check_for_definition(OBJECT_META)
                     if name == "metadata"
                     else _ANYTHING.prune
                 )
@@ -103,29 +107,29 @@ class Structural:
                 report.unknown.append(format_path((path, name)))
         return out
 
-    def default(self, value: Any) -> Any:
+    def apply_defaults(self, value: Any) -> Any:
         """Fill in defaults in place; return the value, or the default that replaces a null."""
         if value is None and not self.nullable and "default" in self.schema:
-            value = self.new_default()
+            value = self.copy_of_default()
         if type(value) is dict:
-            for name in self._defaulted:
+            for name in self._fields_with_defaults:
                 if name not in value:
-                    value[name] = self.properties[name].new_default()
+                    value[name] = self.properties[name].copy_of_default()
             for name, item in value.items():
-                others = None if self.is_resource and name in HEAD else self.values
+                others = None if self.is_resource and name in HEAD else self.additional_properties
                 if (below := self.properties.get(name, others)) is not None:
-                    value[name] = below.default(item)
+                    value[name] = below.apply_defaults(item)
         elif type(value) is list:
-            value[:] = map(self.items.default, value)
+            value[:] = map(self.items.apply_defaults, value)
         return value
 
-    def new_default(self) -> Any:
+    def copy_of_default(self) -> Any:
         """Return a pruned copy of the schema's `default` value."""
-        return self.prune(self.schema["default"], None, Report())
+        return self.prune(self.schema["default"], None, TypeCheckReport())
 
     @cached_property
-    def _defaulted(self) -> list[str]:
+    def _fields_with_defaults(self) -> list[str]:
         return [name for name, each in self.properties.items() if "default" in each.schema]
 
 
-_ANYTHING: Final = Structural({PRESERVE: True})
+_ANYTHING: Final = StructuralSchema({PRESERVE: True})

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from wherry.api import Object
-from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, Schema, Structural
+from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, Schema, StructuralSchema
 from wherry.kinds.schema.definitions import OBJECT_META
 
 
@@ -28,13 +28,13 @@ class CustomVersion:
     uid: str
     names: Object
     entry: Object
-    schemas: Mapping[str, Structural]
+    schemas: Mapping[str, StructuralSchema]
     api_version: str
     storage: str
     webhook: Object | None
 
     @property
-    def structural(self) -> Structural:
+    def structural_schema(self) -> StructuralSchema:
         """The structural schema of this version of the CRD."""
         return self.schemas[self.api_version]
 
@@ -44,18 +44,20 @@ class CustomVersion:
         return self.entry.get("subresources") or {}
 
     @cached_property
-    def published(self) -> Schema:
+    def published_schema(self) -> Schema:
         """The schema for OpenAPI and server-side apply, with apiVersion, kind and metadata."""
-        return _unfolded(self.structural.schema, root=True)
+        return _expand_for_openapi(self.structural_schema.schema, root=True)
 
 
-def _unfolded(schema: Schema, *, root: bool = False) -> Schema:
+def _expand_for_openapi(schema: Schema, *, root: bool = False) -> Schema:
     out = dict(schema)
     if "properties" in schema:
-        out["properties"] = {name: _unfolded(each) for name, each in schema["properties"].items()}
+        out["properties"] = {
+            name: _expand_for_openapi(each) for name, each in schema["properties"].items()
+        }
     for word in ("items", "additionalProperties"):
         if isinstance(schema.get(word), dict):
-            out[word] = _unfolded(schema[word])
+            out[word] = _expand_for_openapi(schema[word])
     if schema.get(INT_OR_STRING):
         out.setdefault("anyOf", [{"type": "integer"}, {"type": "string"}])
     if root or schema.get(EMBEDDED):
@@ -65,7 +67,7 @@ def _unfolded(schema: Schema, *, root: bool = False) -> Schema:
     return out
 
 
-def priority(version: str) -> tuple[int, int, int, str]:
+def version_sort_key(version: str) -> tuple[int, int, int, str]:
     """Return the sort key that orders API versions as discovery does.
 
     The order is v2, v1, v2beta1, v1beta2, v1beta1, v1alpha1, then other names alphabetically.

@@ -25,13 +25,13 @@ from wherry.kinds.pod.annotations import (
     validate_profiles,
 )
 from wherry.kinds.pod.columns import COLUMNS
-from wherry.kinds.pod.gated import drop_gated, drop_gated_status
+from wherry.kinds.pod.gated import drop_gated_fields, drop_gated_status
 from wherry.kinds.pod.resources import qos_class
-from wherry.kinds.pod.scheduling import select_own_labels
-from wherry.kinds.pod.warnings import warn_of_pod
+from wherry.kinds.pod.scheduling import merge_match_label_keys
+from wherry.kinds.pod.warnings import pod_warnings
 from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields
-from wherry.kinds.strategy import Strategy, keep
+from wherry.kinds.strategy import Strategy, keep_field
 
 __all__ = ["MIRROR", "PodStrategy"]
 _GRACE = "terminationGracePeriodSeconds"
@@ -51,10 +51,12 @@ class PodStrategy(Strategy):
         spec_ = obj.get("spec", {})
         obj["status"] = {"phase": "Pending", "qosClass": qos_class(spec_)}
         if spec_.get("schedulingGates"):
-            obj["status"]["conditions"] = [{**status.GATED, **_since(obj["metadata"])}]
-        drop_gated(spec_, {})
-        select_own_labels(spec_, obj["metadata"].get("labels", {}))
-        if annotations := _annotations(obj):
+            obj["status"]["conditions"] = [
+                {**status.GATED, **_initial_transition_time(obj["metadata"])}
+            ]
+        drop_gated_fields(spec_, {})
+        merge_match_label_keys(spec_, obj["metadata"].get("labels", {}))
+        if annotations := _pod_annotations(obj):
             copy_app_armor(annotations, spec_)
         if spec_.get(_GRACE, 0) < 0:
             spec_[_GRACE] = 1
@@ -65,7 +67,7 @@ class PodStrategy(Strategy):
         Creation does the same, so applying the same manifest again is no change of the spec.
         """
         super().prepare_update(new, old)
-        drop_gated(new.get("spec", {}), old["spec"])
+        drop_gated_fields(new.get("spec", {}), old["spec"])
         if new.get("spec", {}).get(_GRACE, 0) < 0 < old["spec"].get(_GRACE, 0):
             new["spec"][_GRACE] = 1
 
@@ -76,9 +78,9 @@ class PodStrategy(Strategy):
         if qos and not new_status.get("qosClass"):
             new_status["qosClass"] = qos
         drop_gated_status(new_status)
-        status.default_addresses(new_status)
-        status.keep_generations(new_status, old.get("status", {}))
-        keep(new["metadata"], old["metadata"], "deletionTimestamp")
+        status.default_pod_ips(new_status)
+        status.keep_observed_generations(new_status, old.get("status", {}))
+        keep_field(new["metadata"], old["metadata"], "deletionTimestamp")
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check a Pod's annotations and its whole spec."""
@@ -100,19 +102,19 @@ class PodStrategy(Strategy):
         if made.get("nodeName") and made.get("schedulingGates"):
             detail = "cannot be set until all schedulingGates have been cleared"
             wrong.append(fields.forbidden("spec.nodeName", detail))
-        if annotations := _annotations(obj):
+        if annotations := _pod_annotations(obj):
             wrong += validate_profiles("spec", annotations, made)
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of a pod's immutable spec fields and annotations."""
-        now, was = _annotations(new), _annotations(old)
+        now, was = _pod_annotations(new), _pod_annotations(old)
         wrong = validate_annotations_update(now, was) if now != was else []
         return wrong + update.validate_update(new["spec"], old.get("spec", {}))
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Check an update of a Pod's status, and any annotations that the update changes."""
-        now, was = _annotations(new), _annotations(old)
+        now, was = _pod_annotations(new), _pod_annotations(old)
         wrong: list[Cause] = []
         if now != was:
             wrong += validate_annotations_update(now, was)
@@ -120,15 +122,15 @@ class PodStrategy(Strategy):
         return wrong + status.validate_status(new, old)
 
     def warnings(self, obj: Object) -> list[str]:
-        return warn_of_pod(obj)
+        return pod_warnings(obj)
 
 
-def _since(meta: Object) -> Object:
+def _initial_transition_time(meta: Object) -> Object:
     """Return the pod's creation time as `lastTransitionTime`; {} for a static pod (no time)."""
     return {"lastTransitionTime": meta["creationTimestamp"]} if "creationTimestamp" in meta else {}
 
 
-def _annotations(pod: Object) -> dict[str, str]:
+def _pod_annotations(pod: Object) -> dict[str, str]:
     found: dict[str, str] = pod.get("metadata", {}).get("annotations", {})
     return found
 

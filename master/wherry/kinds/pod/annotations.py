@@ -8,9 +8,9 @@ from typing import Final
 
 from wherry.api import Object
 from wherry.api.errors import Cause
-from wherry.kinds.pod.security import each_container
+from wherry.kinds.pod.security import containers_with_paths
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.formats import check_descending
+from wherry.kinds.rules.formats import check_descending_path
 
 MIRROR: Final = "kubernetes.io/config.mirror"
 """The annotation that marks a mirror pod: the API's copy of a static pod."""
@@ -36,23 +36,23 @@ def validate_annotations(path: str, annotations: Mapping[str, str], spec: Object
         if key == MIRROR and not spec.get("nodeName"):
             detail = "must set spec.nodeName if mirror pod annotation is set"
             wrong.append(fields.invalid(at, value, detail))
-        elif key == _COST and not _is_cost(value):
+        elif key == _COST and not _is_valid_deletion_cost(value):
             wrong.append(fields.invalid(at, value, "must be a 32bit integer"))
         elif key.startswith(APP_ARMOR):
-            wrong += _app_armor(at, key.removeprefix(APP_ARMOR), value, spec)
+            wrong += _check_app_armor_annotation(at, key.removeprefix(APP_ARMOR), value, spec)
         elif key == SECCOMP or key.startswith(SECCOMP_OF):
-            wrong += _seccomp(f"{path}.{key}", value)  # upstream's path
+            wrong += _check_seccomp_annotation(f"{path}.{key}", value)  # upstream's path
     return wrong
 
 
-def _seccomp(path: str, profile: str) -> list[Cause]:
+def _check_seccomp_annotation(path: str, profile: str) -> list[Cause]:
     if profile.startswith("localhost/"):
-        return check_descending(path, profile.removeprefix("localhost/"))
+        return check_descending_path(path, profile.removeprefix("localhost/"))
     detail = "must be a valid seccomp profile"
     return [] if profile in _TYPES else [fields.invalid(path, profile, detail)]
 
 
-def _is_cost(text: str) -> bool:
+def _is_valid_deletion_cost(text: str) -> bool:
     """Tell whether a pod deletion cost is an int32 without a plus sign or leading zeros."""
     digits = text.removeprefix("-")
     if not digits.isascii() or not digits.isdecimal() or len(digits) > _LONG:
@@ -60,7 +60,7 @@ def _is_cost(text: str) -> bool:
     return (text == "0" or text[0] != "0") and int(text) in _COSTS
 
 
-def _app_armor(path: str, name: str, profile: str, spec: Object) -> list[Cause]:
+def _check_app_armor_annotation(path: str, name: str, profile: str, spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     if all(c.get("name") != name for field in _LISTS for c in spec.get(field, ())):
         wrong.append(fields.invalid(path, name, "container not found"))
@@ -72,7 +72,7 @@ def _app_armor(path: str, name: str, profile: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-def _profile_of(annotation: str) -> Object | None:
+def _annotation_to_profile(annotation: str) -> Object | None:
     """Convert an AppArmor or seccomp annotation to the profile of the equivalent field."""
     if annotation.startswith("localhost/"):
         return {"type": "Localhost", "localhostProfile": annotation.removeprefix("localhost/")}
@@ -87,9 +87,9 @@ def copy_app_armor(annotations: Mapping[str, str], spec: Object) -> None:
     if spec.get("os", {}).get("name") == "windows":
         return
     of_pod = spec.get("securityContext", {}).get("appArmorProfile")
-    for _, container in each_container("", spec):
+    for _, container in containers_with_paths("", spec):
         text = annotations.get(APP_ARMOR + container.get("name", ""), "")
-        profile = None if text == "docker/default" else _profile_of(text)
+        profile = None if text == "docker/default" else _annotation_to_profile(text)
         name = (profile or {}).get("localhostProfile", "-")
         if profile and profile != of_pod and name and name == name.strip():
             container.setdefault("securityContext", {}).setdefault("appArmorProfile", profile)
@@ -102,7 +102,7 @@ def validate_profiles(path: str, annotations: Mapping[str, str], spec: Object) -
     """
     of_pod = spec.get("securityContext", {})
     said = [(path, of_pod, "seccomp", SECCOMP)]
-    for at, container in each_container(path, spec):
+    for at, container in containers_with_paths(path, spec):
         name, own = container.get("name", ""), container.get("securityContext", {})
         said.append((at, own, "seccomp", SECCOMP_OF + name))
         if spec.get("os", {}).get("name") != "windows":
@@ -116,7 +116,7 @@ def validate_profiles(path: str, annotations: Mapping[str, str], spec: Object) -
             or field.get("type") not in (*_TYPES.values(), "Localhost")
         ):
             continue
-        told = _profile_of(annotations[key]) or {}
+        told = _annotation_to_profile(annotations[key]) or {}
         for name, word in (("type", "type"), ("localhostProfile", "profile")):
             if told.get(name) != field.get(name):
                 detail = f"{what.lower()} {word} in annotation and field must match"

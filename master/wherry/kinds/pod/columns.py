@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from wherry.api.times import parse_time
-from wherry.kinds.columns import NONE, Obj, age, created, name_of, titled
+from wherry.kinds.columns import NONE, Obj, age_cell, columns_from_titles, format_age, name_of
 
 _TERMINAL = ("Failed", "Succeeded")
 _NODE_LOST = "NodeLost"
@@ -36,12 +36,12 @@ class _Restarts:
 
     def add(self, status: dict[str, Any], *, restartable: bool) -> None:
         count = status.get("restartCount", 0)
-        finished = _terminated(status.get("lastState")).get("finishedAt") or ""
+        finished = _terminated_state(status.get("lastState")).get("finishedAt") or ""
         self.total += count
-        self.last = _later(self.last, finished)
+        self.last = _later_timestamp(self.last, finished)
         if restartable:
             self.restartable_total += count
-            self.restartable_last = _later(self.restartable_last, finished)
+            self.restartable_last = _later_timestamp(self.restartable_last, finished)
 
 
 def pod_state(pod: dict[str, Any], now: float) -> PodState:
@@ -56,28 +56,28 @@ def pod_state(pod: dict[str, Any], now: float) -> PodState:
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("reason") == "SchedulingGated":
             word = "SchedulingGated"
-    total = len(spec.get("containers") or ()) + len(_restartable_names(spec))
+    total = len(spec.get("containers") or ()) + len(_sidecar_names(spec))
     restarts = _Restarts()
-    word, initializing, sidecars_ready = _init_word(word, spec, status, restarts)
+    word, initializing, sidecars_ready = _init_containers_status(word, spec, status, restarts)
     ready = sidecars_ready
-    if not initializing or _initialized(status):
+    if not initializing or _is_initialized(status):
         restarts.total, restarts.last = restarts.restartable_total, restarts.restartable_last
-        word, containers_ready = _container_word(word, status, restarts)
+        word, containers_ready = _containers_status(word, status, restarts)
         ready += containers_ready
-    word = _deletion_word(word, pod)
+    word = _status_with_deletion(word, pod)
     return PodState(f"{ready}/{total}", word, _restarts_text(restarts, now))
 
 
-def _restartable_names(spec: dict[str, Any]) -> set[str]:
+def _sidecar_names(spec: dict[str, Any]) -> set[str]:
     init = spec.get("initContainers") or ()
     return {c.get("name", "") for c in init if c.get("restartPolicy") == "Always"}
 
 
-def _terminated(state: dict[str, Any] | None) -> dict[str, Any]:
+def _terminated_state(state: dict[str, Any] | None) -> dict[str, Any]:
     return (state or {}).get("terminated") or {}
 
 
-def _exit_word(terminated: dict[str, Any]) -> str:
+def _termination_reason(terminated: dict[str, Any]) -> str:
     if terminated.get("reason"):
         return str(terminated["reason"])
     if terminated.get("signal"):
@@ -85,49 +85,49 @@ def _exit_word(terminated: dict[str, Any]) -> str:
     return f"ExitCode:{terminated.get('exitCode', 0)}"
 
 
-def _init_word(
+def _init_containers_status(
     word: str, spec: dict[str, Any], status: dict[str, Any], restarts: _Restarts
 ) -> tuple[str, bool, int]:
     """Return (STATUS cell, still initializing, ready sidecars) from a pod's init containers.
 
     STATUS stays `word` if all init containers are done. Their restarts are added to `restarts`.
     """
-    sidecars = _restartable_names(spec)
+    sidecars = _sidecar_names(spec)
     count = len(spec.get("initContainers") or ())
     ready = 0
     for index, container in enumerate(status.get("initContainerStatuses") or ()):
         sidecar = container.get("name") in sidecars
         restarts.add(container, restartable=sidecar)
         state = container.get("state") or {}
-        terminated, waiting = _terminated(state), state.get("waiting") or {}
+        terminated, waiting = _terminated_state(state), state.get("waiting") or {}
         if "terminated" in state and not terminated.get("exitCode"):
             continue
         if sidecar and container.get("started"):
             ready += 1 if container.get("ready") else 0
             continue
         if terminated:
-            return f"Init:{_exit_word(terminated)}", True, ready
+            return f"Init:{_termination_reason(terminated)}", True, ready
         if waiting.get("reason") and waiting["reason"] != "PodInitializing":
             return f"Init:{waiting['reason']}", True, ready
         return f"Init:{index}/{count}", True, ready
     return word, False, ready
 
 
-def _initialized(status: dict[str, Any]) -> bool:
+def _is_initialized(status: dict[str, Any]) -> bool:
     conditions = status.get("conditions") or ()
     return any(c.get("type") == "Initialized" and c.get("status") == "True" for c in conditions)
 
 
-def _container_word(word: str, status: dict[str, Any], restarts: _Restarts) -> tuple[str, int]:
+def _containers_status(word: str, status: dict[str, Any], restarts: _Restarts) -> tuple[str, int]:
     running, ready = False, 0
     for container in reversed(status.get("containerStatuses") or ()):
         restarts.add(container, restartable=False)
         state = container.get("state") or {}
-        terminated = _terminated(state)
+        terminated = _terminated_state(state)
         if (state.get("waiting") or {}).get("reason"):
             word = state["waiting"]["reason"]
         elif "terminated" in state:
-            word = _exit_word(terminated)
+            word = _termination_reason(terminated)
         elif container.get("ready") and "running" in state:
             running = True
             ready += 1
@@ -138,7 +138,7 @@ def _container_word(word: str, status: dict[str, Any], restarts: _Restarts) -> t
     return word, ready
 
 
-def _deletion_word(word: str, pod: dict[str, Any]) -> str:
+def _status_with_deletion(word: str, pod: dict[str, Any]) -> str:
     if not pod.get("metadata", {}).get("deletionTimestamp"):
         return word
     status = pod.get("status", {})
@@ -147,7 +147,7 @@ def _deletion_word(word: str, pod: dict[str, Any]) -> str:
     return word if status.get("phase") in _TERMINAL else "Terminating"
 
 
-def _later(one: str, other: str) -> str:
+def _later_timestamp(one: str, other: str) -> str:
     if not one or not other:
         return one or other
     return max(one, other, key=parse_time)
@@ -155,11 +155,11 @@ def _later(one: str, other: str) -> str:
 
 def _restarts_text(restarts: _Restarts, now: float) -> str:
     if restarts.total and restarts.last:
-        return f"{restarts.total} ({age(restarts.last, now)} ago)"
+        return f"{restarts.total} ({format_age(restarts.last, now)} ago)"
     return str(restarts.total)
 
 
-def _cells(obj: Obj, now: float) -> list[Any]:
+def _pod_cells(obj: Obj, now: float) -> list[Any]:
     state = pod_state(obj, now)
     spec, status = obj.get("spec", {}), obj.get("status", {})
     ips = [entry.get("ip") for entry in status.get("podIPs") or ()]
@@ -170,7 +170,7 @@ def _cells(obj: Obj, now: float) -> list[Any]:
         state.ready,
         state.status,
         state.restarts,
-        created(obj, now),
+        age_cell(obj, now),
         next(iter(ips), None) or status.get("podIP") or NONE,
         spec.get("nodeName") or NONE,
         status.get("nominatedNodeName") or NONE,
@@ -178,6 +178,6 @@ def _cells(obj: Obj, now: float) -> list[Any]:
     ]
 
 
-COLUMNS = titled(
-    "Name|Ready|Status|Restarts|Age|IP+|Node+|Nominated Node+|Readiness Gates+", _cells
+COLUMNS = columns_from_titles(
+    "Name|Ready|Status|Restarts|Age|IP+|Node+|Nominated Node+|Readiness Gates+", _pod_cells
 )

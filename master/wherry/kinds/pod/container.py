@@ -17,14 +17,14 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import (
     POSITIVE,
     PROTOCOLS,
-    amount_of,
-    check_descending,
+    check_descending_path,
     check_no_backsteps,
+    check_not_negative,
+    check_optional_enum,
     check_port,
     check_port_or_name,
-    choice,
-    not_negative,
-    option,
+    check_required_enum,
+    quantity_value,
 )
 from wherry.kinds.rules.table import (
     LABEL,
@@ -32,33 +32,33 @@ from wherry.kinds.rules.table import (
     REQUIRED,
     SUBDOMAIN,
     TEXT,
-    Few,
+    MaxItems,
     Required,
-    Rules,
-    name,
+    RuleTable,
+    name_rule_test,
     one_of,
 )
 
 _RESIZE_RESOURCES = ("cpu", "memory")
 _RESIZE_POLICIES = ("NotRequired", "RestartContainer")
 _RESTART_POLICIES = ("Always", "Never", "OnFailure")
-_IDENTITY = Rules(
+_IDENTITY = RuleTable(
     ("name", REQUIRED, LABEL),
     ("image", REQUIRED),
     ("terminationMessagePolicy", REQUIRED, one_of("File", "FallbackToLogsOnError")),
 )
-_PULL = Rules(("imagePullPolicy", REQUIRED, one_of("Always", "IfNotPresent", "Never")))
-_RESTART_RULES = Rules(
-    ("restartPolicyRules", Few(20)),
+_PULL = RuleTable(("imagePullPolicy", REQUIRED, one_of("Always", "IfNotPresent", "Never")))
+_RESTART_RULES = RuleTable(
+    ("restartPolicyRules", MaxItems(20)),
     ("restartPolicyRules[].action", TEXT, one_of("Restart", "RestartAllContainers")),
     ("restartPolicyRules[].exitCodes", Required("must be specified", may_be_empty=True)),
     ("restartPolicyRules[].exitCodes.operator", TEXT, one_of("In", "NotIn")),
-    ("restartPolicyRules[].exitCodes.values", Few(255)),
+    ("restartPolicyRules[].exitCodes.values", MaxItems(255)),
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class PodContext:
     """The settings of a pod that the validation of its containers needs."""
 
     volumes: Mapping[str, Object] = field(default_factory=dict)
@@ -69,31 +69,31 @@ class Surroundings:
 
 
 def validate_container(
-    path: str, container: Object, pod: Surroundings, taken: set[str]
+    path: str, container: Object, pod: PodContext, taken: set[str]
 ) -> list[Cause]:
     """Return the errors of an app container, and add its name to the names in `taken`."""
     wrong = validate_common(path, container, pod)
-    wrong += _unique(path, container, taken)
+    wrong += _check_unique_name(path, container, taken)
     wrong += validate_handlers(path, container, pod.grace_s)
     if "restartPolicy" in container or "restartPolicyRules" in container:
-        wrong += _restart(path, container)
+        wrong += _check_restart_policy(path, container)
     return wrong
 
 
 def validate_init_container(
-    path: str, container: Object, pod: Surroundings, taken: set[str]
+    path: str, container: Object, pod: PodContext, taken: set[str]
 ) -> list[Cause]:
     """Return the errors of an init container or sidecar, and add its name to `taken`."""
     wrong = validate_common(path, container, pod)
     if "restartPolicy" in container or "restartPolicyRules" in container:
-        wrong += _restart(path, container, init=True)
-    wrong += _unique(path, container, taken)
+        wrong += _check_restart_policy(path, container, init=True)
+    wrong += _check_unique_name(path, container, taken)
     if container.get("restartPolicy") == "Always":
         return wrong + validate_handlers(path, container, pod.grace_s)
     return wrong + forbid_handlers(path, container)
 
 
-def _unique(path: str, container: Object, taken: set[str]) -> list[Cause]:
+def _check_unique_name(path: str, container: Object, taken: set[str]) -> list[Cause]:
     name = container.get("name", "")
     if name and name in taken:
         return [fields.duplicate(f"{path}.name", name)]
@@ -101,11 +101,11 @@ def _unique(path: str, container: Object, taken: set[str]) -> list[Cause]:
     return []
 
 
-def validate_common(path: str, container: Object, pod: Surroundings) -> list[Cause]:
+def validate_common(path: str, container: Object, pod: PodContext) -> list[Cause]:
     """Check the fields that app, init and ephemeral containers have in common."""
     wrong = _IDENTITY(path, container)
     if "ports" in container:
-        wrong += _ports(f"{path}.ports", container["ports"])
+        wrong += _check_ports(f"{path}.ports", container["ports"])
     if "env" in container:
         wrong += validate_env(f"{path}.env", container["env"])
     if "envFrom" in container:
@@ -115,7 +115,7 @@ def validate_common(path: str, container: Object, pod: Surroundings) -> list[Cau
     wrong += validate_resources(f"{path}.resources", container.get("resources", {}), pod.claims)
     if "resizePolicy" in container:
         at = f"{path}.resizePolicy"
-        wrong += _resize(at, container["resizePolicy"], pod.restart_policy)
+        wrong += _check_resize_policy(at, container["resizePolicy"], pod.restart_policy)
     if "securityContext" in container:
         wrong += validate_container_security(
             f"{path}.securityContext", container["securityContext"], host_users=pod.host_users
@@ -132,13 +132,13 @@ def check_image(path: str, container: Object) -> list[Cause]:
     return [fields.invalid(f"{path}.image", image, detail)]
 
 
-def _ports(path: str, ports: list[Object]) -> list[Cause]:
+def _check_ports(path: str, ports: list[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, port in enumerate(ports):
         at, name = f"{path}[{index}]", port.get("name", "")
         if name:
-            reasons = names.check(f"{at}.name", name, names.port_name)
+            reasons = names.check(f"{at}.name", name, names.port_name_errors)
             if not reasons and name in taken:
                 reasons = [fields.duplicate(f"{at}.name", name)]
             taken.add(name)
@@ -149,11 +149,11 @@ def _ports(path: str, ports: list[Object]) -> list[Cause]:
             wrong += check_port(f"{at}.containerPort", port["containerPort"])
         if port.get("hostPort"):
             wrong += check_port(f"{at}.hostPort", port["hostPort"])
-        wrong += choice(at, port, "protocol", PROTOCOLS)
+        wrong += check_required_enum(at, port, "protocol", PROTOCOLS)
     return wrong
 
 
-def _resize(path: str, policies: list[Object], restart_policy: str) -> list[Cause]:
+def _check_resize_policy(path: str, policies: list[Object], restart_policy: str) -> list[Cause]:
     """Check a container's `resizePolicy`."""
     above, _, field_ = path.rpartition(".")
     wrong: list[Cause] = []
@@ -163,15 +163,15 @@ def _resize(path: str, policies: list[Object], restart_policy: str) -> list[Caus
         if name in seen:
             wrong.append(fields.duplicate(f"{path}[{index}]", name))
         seen.add(name)
-        wrong += choice(above, {field_: name}, field_, _RESIZE_RESOURCES)
-        wrong += choice(above, {field_: action}, field_, _RESIZE_POLICIES)
+        wrong += check_required_enum(above, {field_: name}, field_, _RESIZE_RESOURCES)
+        wrong += check_required_enum(above, {field_: action}, field_, _RESIZE_POLICIES)
         if restart_policy == "Never" and action != "NotRequired":
             detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
             wrong.append(fields.invalid(path, action, detail))
     return wrong
 
 
-def _restart(path: str, container: Object, *, init: bool = False) -> list[Cause]:
+def _check_restart_policy(path: str, container: Object, *, init: bool = False) -> list[Cause]:
     """Check a container's own `restartPolicy` and `restartPolicyRules`."""
     policy = container.get("restartPolicy")
     wrong: list[Cause] = []
@@ -229,14 +229,14 @@ def validate_env(path: str, env: list[Object]) -> list[Cause]:
         if not text:
             wrong.append(fields.required(f"{path}[{index}].name"))
         else:
-            wrong += names.check(f"{path}[{index}].name", text, names.env_name)
+            wrong += names.check(f"{path}[{index}].name", text, names.env_name_errors)
         source = each.get("valueFrom")
         if source is not None:
-            wrong += _value_from(f"{path}[{index}].valueFrom", source, each.get("value", ""))
+            wrong += _check_value_from(f"{path}[{index}].valueFrom", source, each.get("value", ""))
     return wrong
 
 
-def _value_from(path: str, source: Object, value: str) -> list[Cause]:
+def _check_value_from(path: str, source: Object, value: str) -> list[Cause]:
     wrong: list[Cause] = []
     kinds = [kind for kind in _SOURCES if kind in source]
     for kind in kinds:
@@ -259,13 +259,15 @@ def _value_from(path: str, source: Object, value: str) -> list[Cause]:
     return wrong
 
 
-check_key_ref: Final = Rules(("name", TEXT, SUBDOMAIN), ("key", REQUIRED, name(names.config_key)))
+check_key_ref: Final = RuleTable(
+    ("name", TEXT, SUBDOMAIN), ("key", REQUIRED, name_rule_test(names.config_key_errors))
+)
 """Checks a `configMapKeyRef` or `secretKeyRef`."""
-_file_key: Final = Rules(
+_file_key: Final = RuleTable(
     ("key", REQUIRED),
     ("volumeName", REQUIRED),
     ("path", REQUIRED),
-    ("key?", name(names.env_name)),
+    ("key?", name_rule_test(names.env_name_errors)),
     ("volumeName?", LABEL),
     ("path", check_no_backsteps),
 )
@@ -296,7 +298,7 @@ def check_field_ref(path: str, ref: Object, allowed: tuple[str, ...]) -> list[Ca
         return [fields.invalid(f"{path}.fieldPath", field, detail)]
     if subscript is not None:
         text = subscript.lower() if head == "metadata.annotations" else subscript
-        return [fields.invalid(path, subscript, why) for why in names.qualified_name(text)]
+        return [fields.invalid(path, subscript, why) for why in names.qualified_name_errors(text)]
     if field not in allowed:
         return [fields.unsupported(f"{path}.fieldPath", field, allowed)]
     return []
@@ -318,8 +320,8 @@ def check_resource_ref(path: str, ref: Object, *, in_volume: bool = False) -> li
     name = "hugepages" if huge else resource.partition(".")[2]
     divisor = ref.get("divisor", "0")
     divisors = _CPU_DIVISORS if name == "cpu" else _BYTE_DIVISORS
-    amount = amount_of(divisor)
-    if not amount or any(amount == amount_of(each) for each in divisors):
+    amount = quantity_value(divisor)
+    if not amount or any(amount == quantity_value(each) for each in divisors):
         return wrong
     shown = "1m and 1" if name == "cpu" else ", ".join(divisors)
     kind = "local ephemeral storage" if name == "ephemeral-storage" else name
@@ -337,7 +339,7 @@ def validate_env_from(path: str, sources: list[Object]) -> list[Cause]:
     for index, source in enumerate(sources):
         at = f"{path}[{index}]"
         if source.get("prefix"):
-            wrong += names.check(f"{at}.prefix", source["prefix"], names.env_name)
+            wrong += names.check(f"{at}.prefix", source["prefix"], names.env_name_errors)
         kinds = [kind for kind in ("configMapRef", "secretRef") if kind in source]
         for kind in kinds:
             name = source[kind].get("name", "")
@@ -345,7 +347,7 @@ def validate_env_from(path: str, sources: list[Object]) -> list[Cause]:
             if not name:
                 wrong.append(fields.required(where))
             else:
-                reasons = names.dns1123_subdomain(names.masked(name))
+                reasons = names.dns1123_subdomain_errors(names.mask_trailing_dash(name))
                 wrong += [fields.invalid(where, name, why) for why in reasons]
         if not kinds:
             detail = "must specify one of: `configMapRef` or `secretRef`"
@@ -389,17 +391,17 @@ def validate_handlers(path: str, container: Object, grace_s: int) -> list[Cause]
         for hook in ("postStart", "preStop"):
             if hook in lifecycle:
                 at = f"{path}.lifecycle.{hook}"
-                wrong += _handler(at, lifecycle[hook], _HOOK_HANDLERS, grace_s)
+                wrong += _check_handler(at, lifecycle[hook], _HOOK_HANDLERS, grace_s)
     for field_ in _PROBES:
         probe = container.get(field_)
         if probe is not None:
-            wrong += _probe(f"{path}.{field_}", probe, field_, grace_s)
+            wrong += _check_probe(f"{path}.{field_}", probe, field_, grace_s)
     return wrong
 
 
-def _probe(path: str, probe: Object, name: str, grace_s: int) -> list[Cause]:
-    wrong = _handler(path, probe, _PROBE_HANDLERS, grace_s)
-    wrong += not_negative(path, probe, *_SECONDS)
+def _check_probe(path: str, probe: Object, name: str, grace_s: int) -> list[Cause]:
+    wrong = _check_handler(path, probe, _PROBE_HANDLERS, grace_s)
+    wrong += check_not_negative(path, probe, *_SECONDS)
     at, grace = f"{path}.terminationGracePeriodSeconds", probe.get("terminationGracePeriodSeconds")
     if grace is not None and grace <= 0:
         wrong.append(fields.invalid(at, grace, POSITIVE))
@@ -412,7 +414,7 @@ def _probe(path: str, probe: Object, name: str, grace_s: int) -> list[Cause]:
     return wrong
 
 
-def _handler(path: str, handler: Object, known: tuple[str, ...], grace_s: int) -> list[Cause]:
+def _check_handler(path: str, handler: Object, known: tuple[str, ...], grace_s: int) -> list[Cause]:
     kinds = [kind for kind in known if kind in handler]
     if not kinds:
         return [fields.required(path, "must specify a handler type")]
@@ -424,7 +426,7 @@ def _handler(path: str, handler: Object, known: tuple[str, ...], grace_s: int) -
     ]
 
 
-def _sleep(path: str, body: Object, grace_s: int) -> list[Cause]:
+def _check_sleep_action(path: str, body: Object, grace_s: int) -> list[Cause]:
     seconds = body.get("seconds", 0)
     if 0 <= seconds <= grace_s:
         return []
@@ -432,28 +434,30 @@ def _sleep(path: str, body: Object, grace_s: int) -> list[Cause]:
     return [fields.invalid(path, seconds, detail)]
 
 
-def _header_names(path: str, headers: list[Object]) -> list[Cause]:
+def _check_header_names(path: str, headers: list[Object]) -> list[Cause]:
     """Check the names of `httpHeaders`; as in Kubernetes, an error's path has no index."""
-    return [c for h in headers for c in names.check(path, h.get("name", ""), names.header_name)]
+    return [
+        c for h in headers for c in names.check(path, h.get("name", ""), names.header_name_errors)
+    ]
 
 
-def _plain(rules: Rules) -> Callable[[str, Object, int], list[Cause]]:
+def _as_handler_check(rules: RuleTable) -> Callable[[str, Object, int], list[Cause]]:
     return lambda path, body, _: rules(path, body)
 
 
 _CHECKS = {
-    "exec": _plain(Rules(("command", REQUIRED))),
-    "httpGet": _plain(
-        Rules(
+    "exec": _as_handler_check(RuleTable(("command", REQUIRED))),
+    "httpGet": _as_handler_check(
+        RuleTable(
             ("path", REQUIRED),
             _PORT,
             ("scheme", REQUIRED, one_of("HTTP", "HTTPS")),
-            ("httpHeaders", _header_names),
+            ("httpHeaders", _check_header_names),
         )
     ),
-    "tcpSocket": _plain(Rules(_PORT)),
-    "grpc": _plain(Rules(("port", NUMBER, check_port))),
-    "sleep": _sleep,
+    "tcpSocket": _as_handler_check(RuleTable(_PORT)),
+    "grpc": _as_handler_check(RuleTable(("port", NUMBER, check_port))),
+    "sleep": _check_sleep_action,
 }
 
 
@@ -478,7 +482,7 @@ def validate_mounts(path: str, container: Object, volumes: Mapping[str, Object])
     for index, mount in enumerate(mounts):
         at, where = f"{path}.volumeMounts[{index}]", mount.get("mountPath", "")
         name = mount.get("name", "")
-        wrong += _reference(at, name, volumes)
+        wrong += _check_volume_reference(at, name, volumes)
         if not where:
             wrong.append(fields.required(f"{at}.mountPath"))
         if where in taken:
@@ -490,36 +494,36 @@ def validate_mounts(path: str, container: Object, volumes: Mapping[str, Object])
         if where in paths:
             detail = "must not already exist as a path in volumeDevices"
             wrong.append(fields.invalid(f"{at}.mountPath", where, detail))
-        wrong += _options(path, at, mount, privileged=privileged)
+        wrong += _check_mount_options(path, at, mount, privileged=privileged)
     mounted = {mount.get("name", ""): mount.get("mountPath", "") for mount in mounts}
-    return wrong + _devices(f"{path}.volumeDevices", devices, volumes, mounted)
+    return wrong + _check_volume_devices(f"{path}.volumeDevices", devices, volumes, mounted)
 
 
-def _reference(path: str, name: str, volumes: Mapping[str, Object]) -> list[Cause]:
+def _check_volume_reference(path: str, name: str, volumes: Mapping[str, Object]) -> list[Cause]:
     wrong = [] if name else [fields.required(f"{path}.name")]
     if name not in volumes:
         wrong.append(fields.not_found(f"{path}.name", name))
     return wrong
 
 
-def _options(path: str, at: str, mount: Object, *, privileged: bool) -> list[Cause]:
+def _check_mount_options(path: str, at: str, mount: Object, *, privileged: bool) -> list[Cause]:
     if len(mount) <= 2:
         return []
     mounts = f"{path}.volumeMounts"
     wrong: list[Cause] = []
     if mount.get("subPath"):
-        wrong += check_descending(f"{mounts}.subPath", mount["subPath"])
+        wrong += check_descending_path(f"{mounts}.subPath", mount["subPath"])
     if mount.get("subPathExpr"):
         if mount.get("subPath"):
             wrong.append(fields.invalid(f"{at}.subPathExpr", mount["subPathExpr"], _EXCLUSIVE))
-        wrong += check_descending(f"{mounts}.subPathExpr", mount["subPathExpr"])
+        wrong += check_descending_path(f"{mounts}.subPathExpr", mount["subPathExpr"])
     propagation = mount.get("mountPropagation")
-    wrong += option(mounts, mount, "mountPropagation", _PROPAGATION)
+    wrong += check_optional_enum(mounts, mount, "mountPropagation", _PROPAGATION)
     if propagation == "Bidirectional" and not privileged:
         detail = "Bidirectional mount propagation is available only to privileged containers"
         wrong.append(fields.forbidden(f"{mounts}.mountPropagation", detail))
     recursive, place = mount.get("recursiveReadOnly"), f"{mounts}.recursiveReadOnly"
-    wrong += option(mounts, mount, "recursiveReadOnly", _RECURSIVE)
+    wrong += check_optional_enum(mounts, mount, "recursiveReadOnly", _RECURSIVE)
     if recursive in ("Enabled", "IfPossible"):
         if not mount.get("readOnly"):
             wrong.append(fields.forbidden(place, "may only be specified when readOnly is true"))
@@ -529,7 +533,7 @@ def _options(path: str, at: str, mount: Object, *, privileged: bool) -> list[Cau
     return wrong
 
 
-def _devices(
+def _check_volume_devices(
     path: str, devices: list[Object], volumes: Mapping[str, Object], mounted: Mapping[str, str]
 ) -> list[Cause]:
     wrong: list[Cause] = []
@@ -545,7 +549,7 @@ def _devices(
             wrong.append(fields.not_found(f"{at}.name", name))
         elif not {"persistentVolumeClaim", "ephemeral"} & set(volumes[name]):
             wrong.append(fields.invalid(f"{at}.name", name, _NO_BLOCK))
-        wrong += _device_path(f"{at}.devicePath", where, paths)
+        wrong += _check_device_path(f"{at}.devicePath", where, paths)
         if name in mounted:
             detail = "must not already exist in volumeMounts"
             wrong.append(fields.invalid(f"{at}.name", name, detail))
@@ -556,7 +560,7 @@ def _devices(
     return wrong
 
 
-def _device_path(at: str, where: str, taken: set[str]) -> list[Cause]:
+def _check_device_path(at: str, where: str, taken: set[str]) -> list[Cause]:
     wrong: list[Cause] = []
     if not where:
         wrong.append(fields.required(at))

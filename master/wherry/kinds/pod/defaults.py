@@ -32,7 +32,7 @@ def default_template(template: Object) -> None:
     POD_SPEC.apply(template.setdefault("spec", {}))
 
 
-def containers(spec: Object) -> Iterator[Object]:
+def all_containers(spec: Object) -> Iterator[Object]:
     """Yield the init, app and ephemeral containers of a pod spec."""
     for field in CONTAINER_LISTS:
         yield from spec.get(field, ())
@@ -41,7 +41,7 @@ def containers(spec: Object) -> Iterator[Object]:
 # -- what no table can say ------------------------------------------------------------------
 
 
-def pull_policy(image: str) -> str:
+def default_pull_policy(image: str) -> str:
     """Return an image's default pull policy: Always for `:latest` or no tag, else IfNotPresent."""
     name = image.removesuffix(":latest")
     if ":" in name.rpartition("/")[2] or _IMAGE_ID.fullmatch(image):
@@ -52,44 +52,44 @@ def pull_policy(image: str) -> str:
     return "Always" if len(path) <= _MAX_PATH and _PATH.fullmatch(path) else "IfNotPresent"
 
 
-def _container(container: Object) -> None:
+def _default_container(container: Object) -> None:
     if not container.get("imagePullPolicy"):
-        container["imagePullPolicy"] = pull_policy(container.get("image", ""))
+        container["imagePullPolicy"] = default_pull_policy(container.get("image", ""))
 
 
-def _spec(spec: Object) -> None:
+def _default_pod_spec(spec: Object) -> None:
     account = spec.get("serviceAccountName") or spec.get("serviceAccount")
     if account:
         spec["serviceAccountName"] = spec["serviceAccount"] = account
 
 
-def _volume(volume: Object) -> None:
+def _default_volume(volume: Object) -> None:
     if len(volume) <= ("name" in volume):
         volume["emptyDir"] = {}
     image = volume.get("image")
     if image is not None and not image.get("pullPolicy"):
-        image["pullPolicy"] = pull_policy(image.get("reference", ""))
+        image["pullPolicy"] = default_pull_policy(image.get("reference", ""))
 
 
-def _pod(spec: Object) -> None:
+def _default_pod_only_fields(spec: Object) -> None:
     POD_SPEC.apply(spec)
     for field in ("containers", "initContainers"):
         for container in spec.get(field, ()):
-            _request_limits(container["resources"])
+            _default_requests_to_limits(container["resources"])
             if spec.get("hostNetwork"):
-                _open_on_host(container)
+                _default_host_ports(container)
     if spec.get("resources"):
         default_pod_level(spec)
 
 
-def _open_on_host(container: Object) -> None:
+def _default_host_ports(container: Object) -> None:
     """Default `hostPort` to `containerPort`, for a pod with `hostNetwork`."""
     for port in container.get("ports", ()):
         if port.get("containerPort") and not port.get("hostPort"):
             port["hostPort"] = port["containerPort"]
 
 
-def _request_limits(resources: Object) -> None:
+def _default_requests_to_limits(resources: Object) -> None:
     """Default each missing resource request to its limit."""
     limits = resources.get("limits")
     if limits:
@@ -127,7 +127,7 @@ _CONTAINER = Defaults(
         "startupProbe": _PROBE,
         "lifecycle": Defaults(within={"postStart": _HOOK, "preStop": _HOOK}),
     },
-    then=_container,
+    then=_default_container,
 )
 _FILES = Defaults(absent={"defaultMode": _MODE})
 _DOWNWARD_FILES = Defaults(within={"fieldRef": _FIELD_REF, "resourceFieldRef": _DIVISOR})
@@ -158,7 +158,7 @@ _VOLUME = Defaults(
         "scaleIO": SCALE_IO,
         "ephemeral": Defaults(within={"volumeClaimTemplate": Defaults(made={"spec": CLAIM_SPEC})}),
     },
-    then=_volume,
+    then=_default_volume,
 )
 POD_SPEC = Defaults(
     empty={
@@ -174,9 +174,9 @@ POD_SPEC = Defaults(
         "ephemeralContainers": _CONTAINER,
         "volumes": _VOLUME,
     },
-    then=_spec,
+    then=_default_pod_spec,
 )
 POD = Defaults(
     absent={"enableServiceLinks": True},
-    then=_pod,
+    then=_default_pod_only_fields,
 )

@@ -5,28 +5,28 @@ would start a rollout, or be refused as a change of a pod's spec. Source: `DropD
 """
 
 from wherry.api import Object
-from wherry.kinds.pod.defaults import containers
+from wherry.kinds.pod.defaults import all_containers
 
 
-def drop_gated(spec: Object, old: Object) -> None:
+def drop_gated_fields(spec: Object, old: Object) -> None:
     """Drop the feature-gated `schedulingGroup` and `stopSignal` from a pod spec.
 
     Each stays if `old`, the stored spec, already uses it.
     """
     if "schedulingGroup" not in old:
         spec.pop("schedulingGroup", None)
-    if (signalled := _signalled(spec)) and not _signalled(old):
+    if (signalled := _containers_with_stop_signal(spec)) and not _containers_with_stop_signal(old):
         for container in signalled:
             del container["lifecycle"]["stopSignal"]
             if not container["lifecycle"]:
                 del container["lifecycle"]
 
 
-def drop_gated_below(path: str, obj: Object, old: Object) -> None:
+def drop_gated_fields_at(path: str, obj: Object, old: Object) -> None:
     """Drop feature-gated fields from the pod spec at a dotted path; `old` is {} for a creation."""
     for name in path.split("."):
         obj, old = obj.get(name, {}), old.get(name, {})
-    drop_gated(obj, old)
+    drop_gated_fields(obj, old)
 
 
 def drop_gated_status(status: Object) -> None:
@@ -38,5 +38,5 @@ def drop_gated_status(status: Object) -> None:
                 mount.pop("volumeStatus", None)
 
 
-def _signalled(spec: Object) -> list[Object]:
-    return [each for each in containers(spec) if "stopSignal" in each.get("lifecycle", ())]
+def _containers_with_stop_signal(spec: Object) -> list[Object]:
+    return [each for each in all_containers(spec) if "stopSignal" in each.get("lifecycle", ())]

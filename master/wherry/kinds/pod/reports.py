@@ -8,27 +8,33 @@ from typing import Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import in_range
+from wherry.kinds.rules.formats import check_in_range
 from wherry.kinds.rules.table import (
     REQUIRED,
     SUBDOMAIN,
     TEXT,
     UNIQUE,
+    FieldTest,
     Required,
-    Rules,
-    Test,
+    RuleTable,
+    max_length,
     one_of,
-    short,
 )
 
 _DEVICES: Final = "allocatedResourcesStatus"
-_ID = Test(lambda id_: 0 <= id_ < 1 << 32, lambda path, id_: in_range(path, id_, 0, (1 << 31) - 1))
+_ID = FieldTest(
+    lambda id_: 0 <= id_ < 1 << 32, lambda path, id_: check_in_range(path, id_, 0, (1 << 31) - 1)
+)
 """Accepts every Linux user or group id: an image may name one above 2^31, and its pod still
 needs a status."""
-_USER = Rules(("uid", _ID), ("gid", _ID), ("supplementalGroups[]", _ID))
-_HEALTH = Rules(
+_USER = RuleTable(("uid", _ID), ("gid", _ID), ("supplementalGroups[]", _ID))
+_HEALTH = RuleTable(
     ("resources[].health", TEXT, one_of("Healthy", "Unhealthy", "Unknown")),
-    ("resources[].message", Test(bool, Required("must be non-empty if specified")), short(1024)),
+    (
+        "resources[].message",
+        FieldTest(bool, Required("must be non-empty if specified")),
+        max_length(1024),
+    ),
     ("resources[].resourceID", TEXT, UNIQUE),
 )
 _NO_CLAIM = (
@@ -44,7 +50,7 @@ _NO_REQUEST = (
 )
 
 
-def validate_reports(sort: str, statuses: list[Object], spec: Object) -> list[Cause]:
+def validate_user_and_devices(sort: str, statuses: list[Object], spec: Object) -> list[Cause]:
     """Check `user` and `allocatedResourcesStatus` in one list of a pod's container statuses.
 
     `sort` names the list: "container", "initContainer" or "ephemeralContainer".
@@ -63,7 +69,7 @@ def validate_reports(sort: str, statuses: list[Object], spec: Object) -> list[Ca
             wrong.append(fields.forbidden(f"{at}.{_DEVICES}", detail))
         else:
             asked = _resources_by_name(spec, f"{sort}s").get(status.get("name", ""))
-            wrong += _devices(f"{at}.{_DEVICES}", status[_DEVICES], asked)
+            wrong += _check_device_health(f"{at}.{_DEVICES}", status[_DEVICES], asked)
     return wrong
 
 
@@ -71,7 +77,7 @@ def _resources_by_name(spec: Object, *lists: str) -> dict[str, Object]:
     return {c["name"]: c.get("resources", {}) for field in lists for c in spec.get(field, ())}
 
 
-def _devices(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
+def _check_device_health(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
     """Check a container's `allocatedResourcesStatus`, the health of its devices.
 
     `asked` is the container's `resources`; None if the spec has no such container.
@@ -79,13 +85,13 @@ def _devices(path: str, reports: list[Object], asked: Object | None) -> list[Cau
     wrong: list[Cause] = []
     for index, report in enumerate(reports):
         at, name = f"{path}[{index}]", report.get("name", "")
-        if asked is not None and (why := _not_asked(name, asked)):
+        if asked is not None and (why := _unrequested_resource_error(name, asked)):
             wrong.append(fields.invalid(f"{at}.name", name, why))
         wrong += _HEALTH(at, report)
     return wrong
 
 
-def _not_asked(name: str, asked: Object) -> str:
+def _unrequested_resource_error(name: str, asked: Object) -> str:
     if not name.startswith("claim:"):
         known = name in asked.get("requests", {})
         return "" if known else "must match one of the container's resource requests"
@@ -96,7 +102,7 @@ def _not_asked(name: str, asked: Object) -> str:
     return "" if name in claims else _NO_CLAIM
 
 
-_CLAIM = Rules(
+_CLAIM = RuleTable(
     ("requestMappings", Required("at least one request mapping is required")),
     ("resourceClaimName", REQUIRED, SUBDOMAIN),
 )
@@ -115,7 +121,9 @@ def validate_extended_claim(path: str, status: Object, spec: Object) -> list[Cau
             wrong.append(fields.invalid(f"{at}.containerName", container, _NO_CONTAINER))
         elif resource not in asked[container].get("requests", {}):
             wrong.append(fields.invalid(f"{at}.resourceName", resource, _NO_REQUEST))
-        wrong += names.check(f"{path}.requestName", request, names.dns1123_label)  # upstream's path
+        wrong += names.check(
+            f"{path}.requestName", request, names.dns1123_label_errors
+        )  # upstream's path
         if key in seen:
             wrong += [fields.duplicate(f"{at}.{f}", mapping.get(f, "")) for f in _MAPPING]
         seen.add(key)

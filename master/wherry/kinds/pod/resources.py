@@ -10,8 +10,8 @@ from typing import Any, Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import amount_of, quantities
-from wherry.kinds.schema.scalar import quantity
+from wherry.kinds.rules.formats import parse_quantities, quantity_value
+from wherry.kinds.schema.scalar import canonical_quantity
 
 CheckName = Callable[[str, str], list[Cause]]
 _CONTAINER = frozenset({"cpu", "memory", "ephemeral-storage"})
@@ -54,7 +54,7 @@ def check_container_resource(path: str, name: str) -> list[Cause]:
         if name not in _CONTAINER and not name.startswith(HUGE):
             detail = "must be a standard resource for containers"
             wrong.append(fields.invalid(path, name, detail))
-    elif "kubernetes.io/" not in name and not is_extended(name):
+    elif "kubernetes.io/" not in name and not is_extended_resource(name):
         detail = "doesn't follow extended resource name standard"
         wrong.append(fields.invalid(path, name, detail))
     return wrong
@@ -62,23 +62,23 @@ def check_container_resource(path: str, name: str) -> list[Cause]:
 
 def check_resource_name(path: str, name: str) -> list[Cause]:
     """Check the name of any resource: standard, or qualified by a domain."""
-    wrong = names.check(path, name, names.qualified_name)
+    wrong = names.check(path, name, names.qualified_name_errors)
     if not wrong and "/" not in name and name not in STANDARD and not name.startswith(HUGE):
         detail = "must be a standard resource type or fully qualified"
         wrong.append(fields.invalid(path, name, detail))
     return wrong
 
 
-def is_extended(name: str) -> bool:
+def is_extended_resource(name: str) -> bool:
     """Tell whether a name is an extended resource, such as `example.com/gpu`."""
     if "/" not in name or "kubernetes.io/" in name or name.startswith("requests."):
         return False
-    return not names.qualified_name(f"requests.{name}")  # as a quota calls it
+    return not names.qualified_name_errors(f"requests.{name}")  # as a quota calls it
 
 
-def check_whole(path: str, name: str, shown: Any, amount: Fraction) -> list[Cause]:
+def check_whole_number(path: str, name: str, shown: Any, amount: Fraction) -> list[Cause]:
     """Require a whole number for an extended resource or a count of objects."""
-    if amount.denominator == 1 or not (name in COUNTED or is_extended(name)):
+    if amount.denominator == 1 or not (name in COUNTED or is_extended_resource(name)):
         return []
     return [fields.invalid(path, shown, "must be an integer")]
 
@@ -110,8 +110,8 @@ def validate_resources(
     if not resources:
         return []
     wrong: list[Cause] = []
-    limits = _amounts(f"{path}.limits", resources.get("limits", {}), wrong, check_name)
-    requests = _amounts(f"{path}.requests", resources.get("requests", {}), wrong, check_name)
+    limits = _parse_amounts(f"{path}.limits", resources.get("limits", {}), wrong, check_name)
+    requests = _parse_amounts(f"{path}.requests", resources.get("requests", {}), wrong, check_name)
     for name, request in requests.items():
         shown, limit = resources["requests"][name], limits.get(name)
         if limit is None:
@@ -125,11 +125,11 @@ def validate_resources(
     if huge and not {"cpu", "memory"} & {*limits, *requests}:
         wrong.append(fields.forbidden(path, "HugePages require cpu or memory"))
     if "claims" in resources:
-        wrong += _claims(f"{path}.claims", resources["claims"], claims)
+        wrong += _check_claims(f"{path}.claims", resources["claims"], claims)
     return wrong
 
 
-def _claims(path: str, wanted: list[Object], claims: Collection[str]) -> list[Cause]:
+def _check_claims(path: str, wanted: list[Object], claims: Collection[str]) -> list[Cause]:
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, claim in enumerate(wanted):
@@ -137,7 +137,7 @@ def _claims(path: str, wanted: list[Object], claims: Collection[str]) -> list[Ca
         if not name:
             wrong.append(fields.required(at))
             continue
-        wrong += _claimed_once(at, claim, taken)
+        wrong += _check_claim_unique(at, claim, taken)
         if name not in claims:
             given = f": {', '.join(sorted(claims))}" if claims else " which is empty"
             detail = f"must be one of the names in pod.spec.resourceClaims{given}"
@@ -145,13 +145,13 @@ def _claims(path: str, wanted: list[Object], claims: Collection[str]) -> list[Ca
     return wrong
 
 
-def _claimed_once(at: str, claim: Object, taken: set[str]) -> list[Cause]:
+def _check_claim_unique(at: str, claim: Object, taken: set[str]) -> list[Cause]:
     """Refuse a container's second reference to the same ResourceClaim or request."""
     name, request = claim["name"], claim.get("request", "")
     if name in taken:
         return [fields.duplicate(at, name)]
     key = f"{name}/{request}" if request else name
-    wrong = names.check(f"{at}.request", request, names.dns1123_label) if request else []
+    wrong = names.check(f"{at}.request", request, names.dns1123_label_errors) if request else []
     if key in taken:
         wrong.append(fields.duplicate(at, key))
     elif not request:
@@ -161,7 +161,7 @@ def _claimed_once(at: str, claim: Object, taken: set[str]) -> list[Cause]:
     return wrong
 
 
-def _amounts(
+def _parse_amounts(
     path: str, resources: Object, wrong: list[Cause], check_name: CheckName
 ) -> dict[str, Fraction]:
     if not resources:
@@ -171,19 +171,19 @@ def _amounts(
         odd = list(resources)
     for name in odd:
         wrong += check_name(f"{path}[{name}]", name)
-    parsed = quantities(path, resources, wrong)
+    parsed = parse_quantities(path, resources, wrong)
     for name in odd:
         if name in parsed:
             at, shown = f"{path}[{name}]", resources[name]
-            wrong += check_whole(at, name, shown, parsed[name])
-            if name.startswith(HUGE) and not _is_divisible(name, parsed[name]):
+            wrong += check_whole_number(at, name, shown, parsed[name])
+            if name.startswith(HUGE) and not _is_hugepage_multiple(name, parsed[name]):
                 detail = f"{shown} is not positive integer multiple of {name}"
                 wrong.append(fields.invalid(at, shown, detail))
     return parsed
 
 
-def _is_divisible(name: str, amount: Fraction) -> bool:
-    page = amount_of(name.removeprefix(HUGE))
+def _is_hugepage_multiple(name: str, amount: Fraction) -> bool:
+    page = quantity_value(name.removeprefix(HUGE))
     return page > 0 and page.denominator == 1 and amount % page == 0
 
 
@@ -198,7 +198,7 @@ def default_pod_level(spec: Object) -> None:
     limits, requests = resources.get("limits", {}), resources.get("requests", {})
     pages = {
         name: shown
-        for name, (_, shown) in _together(spec, "limits").items()
+        for name, (_, shown) in _peak_container_totals(spec, "limits").items()
         if name.startswith(HUGE) and name not in requests
     }
     if not (limits or (requests and pages)):
@@ -206,10 +206,10 @@ def default_pod_level(spec: Object) -> None:
     resources["limits"] = limits = pages | limits
     of_containers = {
         name: shown
-        for name, (_, shown) in _together(spec).items()
-        if _is_supported(name) and may_overcommit(name)
+        for name, (_, shown) in _peak_container_totals(spec).items()
+        if _is_pod_level_resource(name) and may_overcommit(name)
     }
-    of_limits = {name: amount for name, amount in limits.items() if _is_supported(name)}
+    of_limits = {name: amount for name, amount in limits.items() if _is_pod_level_resource(name)}
     resources["requests"] = {**of_limits, **of_containers, **requests}
 
 
@@ -222,35 +222,35 @@ def validate_pod_level(path: str, spec: Object, claims: Collection[str]) -> list
     if "claims" in resources:
         detail = "claims may not be set for Resources at pod-level"
         wrong.append(fields.forbidden(f"{path}.claims", detail))
-    wrong += validate_resources(path, resources, claims, _check_name)
+    wrong += validate_resources(path, resources, claims, _check_pod_level_name)
     limits = resources.get("limits", {})
     pages = {name: limit for name, limit in limits.items() if name.startswith(HUGE)}
     for part, of_pod in (("requests", resources.get("requests", {})), ("limits", pages)):
-        for name, (amount, shown) in _together(spec, part).items():
-            if name in of_pod and amount > amount_of(of_pod[name]):
+        for name, (amount, shown) in _peak_container_totals(spec, part).items():
+            if name in of_pod and amount > quantity_value(of_pod[name]):
                 detail = f"must be greater than or equal to aggregate container {part} of {shown}"
                 wrong.append(fields.invalid(f"{path}.{part}[{name}]", of_pod[name], detail))
     for index, container in enumerate(spec.get("containers", ())):
         for name, limit in container.get("resources", {}).get("limits", {}).items():
-            if name in limits and amount_of(limit) > amount_of(limits[name]):
+            if name in limits and quantity_value(limit) > quantity_value(limits[name]):
                 at = f"{path}.containers[{index}][{name}].limits"  # upstream's path
                 detail = f"must be less than or equal to pod limits of {limits[name]}"
                 wrong.append(fields.invalid(at, limit, detail))
     return wrong
 
 
-def _is_supported(name: str) -> bool:
+def _is_pod_level_resource(name: str) -> bool:
     return name in ("cpu", "memory") or name.startswith(HUGE)
 
 
-def _check_name(path: str, name: str) -> list[Cause]:
+def _check_pod_level_name(path: str, name: str) -> list[Cause]:
     wrong = check_resource_name(path, name)
-    if not wrong and not _is_supported(name):
+    if not wrong and not _is_pod_level_resource(name):
         wrong.append(fields.unsupported(path, name, _SUPPORTED))
     return wrong
 
 
-def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction, str]]:
+def _peak_container_totals(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction, str]]:
     """Return a pod's peak total of container requests or limits (`part`), by resource name.
 
     Each total is a pair: the number, and the same amount as a quantity string.
@@ -263,17 +263,17 @@ def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction,
     most: dict[str, Fraction] = {}
     binary: set[str] = set()
 
-    def amounts(container: Object) -> list[tuple[str, Fraction]]:
+    def container_amounts(container: Object) -> list[tuple[str, Fraction]]:
         asked = container.get("resources", {}).get(part, {})
         binary.update(name for name, shown in asked.items() if str(shown).endswith("i"))
-        return [(name, amount_of(shown)) for name, shown in asked.items()]
+        return [(name, quantity_value(shown)) for name, shown in asked.items()]
 
     for container in spec.get("containers", ()):
-        for name, amount in amounts(container):
+        for name, amount in container_amounts(container):
             running[name] = running.get(name, Fraction(0)) + amount
     for container in spec.get("initContainers", ()):
         stays = container.get("restartPolicy") == "Always"
-        for name, amount in amounts(container):
+        for name, amount in container_amounts(container):
             if stays:
                 running[name] = running.get(name, Fraction(0)) + amount
                 sidecars[name] = sidecars.get(name, Fraction(0)) + amount
@@ -281,15 +281,16 @@ def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction,
             most[name] = max(most.get(name, Fraction(0)), now)
     total = {n: max(running.get(n, Fraction(0)), most.get(n, Fraction(0))) for n in running | most}
     return {
-        name: (amount, _written(amount, binary=name in binary)) for name, amount in total.items()
+        name: (amount, _format_quantity(amount, binary=name in binary))
+        for name, amount in total.items()
     }
 
 
-def _written(amount: Fraction, *, binary: bool) -> str:
+def _format_quantity(amount: Fraction, *, binary: bool) -> str:
     if binary and amount.denominator == 1 and amount % 1024 == 0:
-        return quantity(f"{amount.numerator // 1024}Ki")
+        return canonical_quantity(f"{amount.numerator // 1024}Ki")
     nanos = -(-amount.numerator * 10**9 // amount.denominator)
-    return quantity(f"{nanos}n")
+    return canonical_quantity(f"{nanos}n")
 
 
 # -- QoS classes --------------------------------------------------------------------------------
@@ -308,9 +309,10 @@ def qos_class(spec: Object) -> str:
             for field in ("initContainers", "containers")
             for container in spec.get(field, ())
         ]
-    limits = [_compute(part.get("limits", {})) for part in parts]
+    limits = [_cpu_and_memory(part.get("limits", {})) for part in parts]
     requests = [
-        most | _compute(part.get("requests", {})) for most, part in zip(limits, parts, strict=True)
+        most | _cpu_and_memory(part.get("requests", {}))
+        for most, part in zip(limits, parts, strict=True)
     ]
     if not any(requests):
         return "BestEffort"
@@ -320,6 +322,8 @@ def qos_class(spec: Object) -> str:
     return "Guaranteed" if guaranteed else "Burstable"
 
 
-def _compute(resources: Mapping[str, Any]) -> Amounts:
-    amounts = {name: amount_of(resources[name]) for name in ("cpu", "memory") if name in resources}
+def _cpu_and_memory(resources: Mapping[str, Any]) -> Amounts:
+    amounts = {
+        name: quantity_value(resources[name]) for name in ("cpu", "memory") if name in resources
+    }
     return {name: amount for name, amount in amounts.items() if amount}

@@ -6,9 +6,9 @@ from typing import Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import PREEMPTION, option
+from wherry.kinds.rules.formats import PREEMPTION, check_optional_enum
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import NUMBER, STRUCT, Rules, Test
+from wherry.kinds.rules.table import NUMBER, STRUCT, FieldTest, RuleTable
 
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -25,19 +25,21 @@ def validate_node_selector(path: str, selector: Object) -> list[Cause]:
     if not terms:
         return [fields.required(at, "must have at least one node selector term")]
     return [
-        cause for index, term in enumerate(terms) for cause in _node_term(f"{at}[{index}]", term)
+        cause
+        for index, term in enumerate(terms)
+        for cause in _check_node_selector_term(f"{at}[{index}]", term)
     ]
 
 
-def _node_term(path: str, term: Object, *, strict: bool = True) -> list[Cause]:
+def _check_node_selector_term(path: str, term: Object, *, strict: bool = True) -> list[Cause]:
     """Check a node selector term; without `strict` (for preferred terms) skip label values."""
     wrong: list[Cause] = []
     for index, requirement in enumerate(term.get("matchExpressions", ())):
         at = f"{path}.matchExpressions[{index}]"
-        wrong += _requirement(at, requirement)
-        wrong += names.check(f"{at}.key", requirement.get("key", ""), names.qualified_name)
+        wrong += _check_node_requirement(at, requirement)
+        wrong += names.check(f"{at}.key", requirement.get("key", ""), names.qualified_name_errors)
         for number, value in enumerate(requirement.get("values", ()) if strict else ()):
-            wrong += names.check(f"{at}.values[{number}]", value, names.label_value)
+            wrong += names.check(f"{at}.values[{number}]", value, names.label_value_errors)
     for index, requirement in enumerate(term.get("matchFields", ())):
         at = f"{path}.matchFields[{index}]"
         operator, values = requirement.get("operator", ""), requirement.get("values", [])
@@ -55,11 +57,11 @@ def _node_term(path: str, term: Object, *, strict: bool = True) -> list[Cause]:
             wrong.append(fields.invalid(f"{at}.key", requirement.get("key", ""), detail))
             continue
         for number, value in enumerate(values):
-            wrong += names.check(f"{at}.values[{number}]", value, names.dns1123_subdomain)
+            wrong += names.check(f"{at}.values[{number}]", value, names.dns1123_subdomain_errors)
     return wrong
 
 
-def _requirement(path: str, requirement: Object) -> list[Cause]:
+def _check_node_requirement(path: str, requirement: Object) -> list[Cause]:
     operator, values = requirement.get("operator", ""), requirement.get("values", [])
     if operator not in _OPERATORS:
         return [fields.invalid(f"{path}.operator", operator, "not a valid selector operator")]
@@ -75,16 +77,16 @@ def _requirement(path: str, requirement: Object) -> list[Cause]:
     return []
 
 
-def _pod_term(path: str, term: Object) -> list[Cause]:
+def _check_pod_affinity_term(path: str, term: Object) -> list[Cause]:
     wrong: list[Cause] = []
     for field in ("labelSelector", "namespaceSelector"):
         if field in term:
             wrong += validate_label_selector(f"{path}.{field}", term[field])
     for namespace in term.get("namespaces", ()):
-        wrong += names.check(f"{path}.namespace", namespace, names.dns1123_label)
+        wrong += names.check(f"{path}.namespace", namespace, names.dns1123_label_errors)
     for field in ("matchLabelKeys", "mismatchLabelKeys"):
-        wrong += _label_keys(path, term, field)
-    wrong += _selected_twice(path, term)
+        wrong += _check_label_keys(path, term, field)
+    wrong += _check_duplicate_label_keys(path, term)
     both = set(term.get("matchLabelKeys", ())) & set(term.get("mismatchLabelKeys", ()))
     for index, key in enumerate(term.get("matchLabelKeys", ())):
         if key in both:
@@ -95,10 +97,10 @@ def _pod_term(path: str, term: Object) -> list[Cause]:
     key = term.get("topologyKey", "")
     if not key:
         wrong.append(fields.required(f"{path}.topologyKey", "can not be empty"))
-    return wrong + names.check(f"{path}.topologyKey", key, names.qualified_name)
+    return wrong + names.check(f"{path}.topologyKey", key, names.qualified_name_errors)
 
 
-def _label_keys(path: str, term: Object, field: str) -> list[Cause]:
+def _check_label_keys(path: str, term: Object, field: str) -> list[Cause]:
     keys = term.get(field, ())
     if not keys:
         return []
@@ -107,11 +109,11 @@ def _label_keys(path: str, term: Object, field: str) -> list[Cause]:
         return [fields.forbidden(f"{path}.{field}", detail)]
     wrong: list[Cause] = []
     for index, key in enumerate(keys):
-        wrong += names.check(f"{path}.{field}[{index}]", key, names.qualified_name)
+        wrong += names.check(f"{path}.{field}[{index}]", key, names.qualified_name_errors)
     return wrong
 
 
-def _selected_twice(path: str, term: Object) -> list[Cause]:
+def _check_duplicate_label_keys(path: str, term: Object) -> list[Cause]:
     """Refuse a key that is in both `matchLabelKeys` and the user's own `labelSelector`."""
     keys = {key: index for index, key in enumerate(term.get("matchLabelKeys", ()))}
     if not keys:
@@ -128,25 +130,25 @@ def _selected_twice(path: str, term: Object) -> list[Cause]:
     return wrong
 
 
-def _wish(path: str, term: Object) -> list[Cause]:
-    return _node_term(path, term, strict=False)
+def _check_preferred_node_term(path: str, term: Object) -> list[Cause]:
+    return _check_node_selector_term(path, term, strict=False)
 
 
-_WEIGHT = Test(
+_WEIGHT = FieldTest(
     lambda weight: 1 <= weight <= 100,
     lambda path, weight: [fields.invalid(path, weight, "must be in the range 1-100")],
 )
-_NODE_AFFINITY = Rules(
+_NODE_AFFINITY = RuleTable(
     (_REQUIRED, validate_node_selector),
     (f"{_PREFERRED}[].weight", NUMBER, _WEIGHT),
-    (f"{_PREFERRED}[].preference", STRUCT, _wish),
+    (f"{_PREFERRED}[].preference", STRUCT, _check_preferred_node_term),
 )
-_POD_AFFINITY = Rules(
-    (f"{_REQUIRED}[]", _pod_term),
+_POD_AFFINITY = RuleTable(
+    (f"{_REQUIRED}[]", _check_pod_affinity_term),
     (f"{_PREFERRED}[].weight", NUMBER, _WEIGHT),
-    (f"{_PREFERRED}[].podAffinityTerm", STRUCT, _pod_term),
+    (f"{_PREFERRED}[].podAffinityTerm", STRUCT, _check_pod_affinity_term),
 )
-validate_affinity: Final = Rules(
+validate_affinity: Final = RuleTable(
     ("nodeAffinity", _NODE_AFFINITY),
     ("podAffinity", _POD_AFFINITY),
     ("podAntiAffinity", _POD_AFFINITY),
@@ -167,7 +169,7 @@ def validate_toleration(path: str, toleration: Object) -> list[Cause]:
     effect = toleration.get("effect", "")
     wrong: list[Cause] = []
     if key:
-        wrong += names.check(f"{path}.key", key, names.qualified_name)
+        wrong += names.check(f"{path}.key", key, names.qualified_name_errors)
     elif operator != "Exists":
         detail = 'operator must be Exists when `key` is empty, which means "match all values and all keys"'
         wrong.append(fields.invalid(f"{path}.operator", operator, detail))
@@ -175,7 +177,7 @@ def validate_toleration(path: str, toleration: Object) -> list[Cause]:
         detail = "effect must be 'NoExecute' when `tolerationSeconds` is set"
         wrong.append(fields.invalid(f"{path}.effect", effect, detail))
     if operator in ("", "Equal"):
-        reasons = names.label_value(value := toleration.get("value", ""))
+        reasons = names.label_value_errors(value := toleration.get("value", ""))
         if reasons:
             wrong.append(fields.invalid(f"{path}.operator", value, ";".join(reasons)))
     elif operator == "Exists":
@@ -189,18 +191,20 @@ def validate_toleration(path: str, toleration: Object) -> list[Cause]:
     return wrong
 
 
-def validate_spreads(path: str, spreads: list[Object]) -> list[Cause]:
+def validate_topology_spread(path: str, spreads: list[Object]) -> list[Cause]:
     """Return the errors in a pod's `topologySpreadConstraints`."""
     pairs = [(s.get("topologyKey", ""), s.get("whenUnsatisfiable", "")) for s in spreads]
     last = {pair: index for index, pair in enumerate(pairs)}
     return [
         cause
         for index, spread in enumerate(spreads)
-        for cause in _spread(f"{path}[{index}]", spread, repeated=last[pairs[index]] > index)
+        for cause in _check_spread_constraint(
+            f"{path}[{index}]", spread, repeated=last[pairs[index]] > index
+        )
     ]
 
 
-def _spread(path: str, spread: Object, *, repeated: bool) -> list[Cause]:
+def _check_spread_constraint(path: str, spread: Object, *, repeated: bool) -> list[Cause]:
     wrong: list[Cause] = []
     if spread.get("maxSkew", 0) <= 0:
         skew = spread.get("maxSkew", 0)
@@ -222,32 +226,34 @@ def _spread(path: str, spread: Object, *, repeated: bool) -> list[Cause]:
             detail = f"can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {when}"
             wrong.append(fields.invalid(at, domains, detail))
     for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
-        wrong += option(path, spread, field, _INCLUSION)
-    wrong += _label_keys(path, spread, "matchLabelKeys")
-    wrong += _selected_twice(path, spread)
+        wrong += check_optional_enum(path, spread, field, _INCLUSION)
+    wrong += _check_label_keys(path, spread, "matchLabelKeys")
+    wrong += _check_duplicate_label_keys(path, spread)
     if "labelSelector" in spread:
         wrong += validate_label_selector(f"{path}.labelSelector", spread["labelSelector"])
     return wrong
 
 
-def select_own_labels(spec: Object, labels: Mapping[str, str]) -> None:
+def merge_match_label_keys(spec: Object, labels: Mapping[str, str]) -> None:
     """Merge a new pod's `matchLabelKeys` and `mismatchLabelKeys` into its label selectors.
 
     The values come from the pod's own `labels`, and `spec` is changed in place, so the scheduler
     needs only the selectors. Source: `mutatePodAffinity` and `mutateTopologySpreadConstraints` of
     upstream's pod strategy.
     """
-    for part in _terms(spec):
+    for part in _pod_affinity_terms(spec):
         selector = part.get("labelSelector")
         if selector is None:
             continue
         for field, operator in _KEY_OPERATORS.items():
             for key in part.get(field, ()):
                 if key in labels:
-                    _add(selector, {"key": key, "operator": operator, "values": [labels[key]]})
+                    _add_requirement(
+                        selector, {"key": key, "operator": operator, "values": [labels[key]]}
+                    )
 
 
-def _add(selector: Object, requirement: Object) -> None:
+def _add_requirement(selector: Object, requirement: Object) -> None:
     """Append `requirement` to a label selector's `matchExpressions`, unless already there.
 
     A pod may be prepared for creation twice.
@@ -257,7 +263,7 @@ def _add(selector: Object, requirement: Object) -> None:
         selector["matchExpressions"] = [*there, requirement]
 
 
-def _terms(spec: Object) -> Iterator[Object]:
+def _pod_affinity_terms(spec: Object) -> Iterator[Object]:
     affinity = spec.get("affinity", {})
     for kind in ("podAffinity", "podAntiAffinity"):
         terms = affinity.get(kind, {})

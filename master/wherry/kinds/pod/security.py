@@ -7,8 +7,8 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.windows import WINDOWS_OPTIONS
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.formats import check_descending, check_id, option
-from wherry.kinds.rules.table import Rules, one_of
+from wherry.kinds.rules.formats import check_descending_path, check_optional_enum, check_unix_id
+from wherry.kinds.rules.table import RuleTable, one_of
 
 _PROFILES = ("Localhost", "RuntimeDefault", "Unconfined")
 _PROC_MOUNTS = ("Default", "Unmasked")
@@ -23,7 +23,7 @@ _HOST_FIELDS = {"hostNetwork": "hostNetwork", "hostPID": "HostPID", "hostIPC": "
 _MAX_PROFILE = 4095
 _NET_SYSCTLS = ("net.",)
 _IPC_SYSCTLS = ("kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue.")
-_POD_CHOICES = Rules(
+_POD_CHOICES = RuleTable(
     ("fsGroupChangePolicy", one_of("Always", "OnRootMismatch")),
     ("supplementalGroupsPolicy", one_of("Merge", "Strict")),
     ("seLinuxChangePolicy", one_of("MountOption", "Recursive")),
@@ -36,12 +36,14 @@ def validate_host_users(path: str, spec: Object) -> list[Cause]:
         return []
     shared = [f"{path}.{name}" for field, name in _HOST_FIELDS.items() if spec.get(field)]
     shared += [
-        f"{at}.volumeDevices" for at, c in each_container(path, spec) if c.get("volumeDevices")
+        f"{at}.volumeDevices"
+        for at, c in containers_with_paths(path, spec)
+        if c.get("volumeDevices")
     ]
     return [fields.forbidden(at, "when `hostUsers` is false") for at in shared]
 
 
-def each_container(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
+def containers_with_paths(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
     """Yield (field path, container) for a pod spec's init, app and ephemeral containers."""
     for field in _LISTS:
         for index, container in enumerate(spec.get(field, ())):
@@ -51,20 +53,20 @@ def each_container(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
 def validate_pod_security(path: str, spec: Object) -> list[Cause]:
     """Check the pod-level `securityContext` of the spec at `path`."""
     context, at = spec.get("securityContext", {}), f"{path}.securityContext"
-    wrong = check_id(at, context, "fsGroup", "runAsUser", "runAsGroup") if context else []
+    wrong = check_unix_id(at, context, "fsGroup", "runAsUser", "runAsGroup") if context else []
     for index, group in enumerate(context.get("supplementalGroups", ())):
         entry = f"supplementalGroups[{index}]"
-        wrong += check_id(at, {entry: group}, entry)
+        wrong += check_unix_id(at, {entry: group}, entry)
     if spec.get("hostPID") and spec.get("shareProcessNamespace"):
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
         wrong.append(fields.invalid(f"{at}.shareProcessNamespace", True, detail))  # noqa: FBT003
     if not context:
         return wrong
-    wrong += _sysctls(f"{at}.sysctls", context.get("sysctls", []), spec)
+    wrong += _check_sysctls(f"{at}.sysctls", context.get("sysctls", []), spec)
     return wrong + _POD_CHOICES(at, context) + _profiles(at, context)
 
 
-def _sysctls(path: str, sysctls: list[Object], spec: Object) -> list[Cause]:
+def _check_sysctls(path: str, sysctls: list[Object], spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, each in enumerate(sysctls):
@@ -88,8 +90,8 @@ def validate_container_security(path: str, context: Object, *, host_users: bool)
     """Check a container's `securityContext`."""
     if not context:
         return []
-    wrong = check_id(path, context, "runAsUser", "runAsGroup")
-    wrong += option(path, context, "procMount", _PROC_MOUNTS)
+    wrong = check_unix_id(path, context, "runAsUser", "runAsGroup")
+    wrong += check_optional_enum(path, context, "procMount", _PROC_MOUNTS)
     if host_users and context.get("procMount") == "Unmasked":
         detail = "`hostUsers` must be false to use `Unmasked`"
         wrong.append(fields.invalid(f"{path}.procMount", "Unmasked", detail))
@@ -105,15 +107,15 @@ def validate_container_security(path: str, context: Object, *, host_users: bool)
     return wrong
 
 
-def _profile_type(path: str, kind: str, field: str) -> list[Cause]:
+def _check_profile_type(path: str, kind: str, field: str) -> list[Cause]:
     if not kind:
         return [fields.required(f"{path}.type", f"type is required when {field} is set")]
-    return option(path, {"type": kind}, "type", _PROFILES)
+    return check_optional_enum(path, {"type": kind}, "type", _PROFILES)
 
 
-def _seccomp(path: str, profile: Object) -> list[Cause]:
+def _check_seccomp_profile(path: str, profile: Object) -> list[Cause]:
     kind, at = profile.get("type", ""), f"{path}.localhostProfile"
-    wrong = _profile_type(path, kind, "seccompProfile")
+    wrong = _check_profile_type(path, kind, "seccompProfile")
     if kind != "Localhost":
         if "localhostProfile" in profile:
             detail = "can only be set when seccomp type is Localhost"
@@ -121,18 +123,18 @@ def _seccomp(path: str, profile: Object) -> list[Cause]:
     elif "localhostProfile" not in profile:
         wrong.append(fields.required(at, "must be set when seccomp type is Localhost"))
     else:
-        wrong += check_descending(at, profile["localhostProfile"])
+        wrong += check_descending_path(at, profile["localhostProfile"])
     return wrong
 
 
-def _app_armor(path: str, profile: Object) -> list[Cause]:
+def _check_app_armor_profile(path: str, profile: Object) -> list[Cause]:
     kind, at = profile.get("type", ""), f"{path}.localhostProfile"
     text = profile.get("localhostProfile")
     if kind != "Localhost":
         if text is not None and kind in _PROFILES:
             detail = "can only be set when AppArmor type is Localhost"
             return [fields.invalid(at, text, detail)]
-        return _profile_type(path, kind, "appArmorProfile")
+        return _check_profile_type(path, kind, "appArmorProfile")
     if not text:
         return [fields.required(at, "must be set when AppArmor type is Localhost")]
     wrong: list[Cause] = []
@@ -143,10 +145,10 @@ def _app_armor(path: str, profile: Object) -> list[Cause]:
     return wrong
 
 
-_profiles = Rules(
+_profiles = RuleTable(
     ("windowsOptions", WINDOWS_OPTIONS),
-    ("seccompProfile", _seccomp),
-    ("appArmorProfile", _app_armor),
+    ("seccompProfile", _check_seccomp_profile),
+    ("appArmorProfile", _check_app_armor_profile),
 )
 
 
@@ -195,7 +197,7 @@ def validate_os(path: str, spec: Object) -> list[Cause]:
     contexts = [(f"{path}.securityContext", spec.get("securityContext", {}))]
     of_containers = [
         (f"{at}.securityContext", container.get("securityContext", {}))
-        for at, container in each_container(path, spec)
+        for at, container in containers_with_paths(path, spec)
     ]
     if system == "linux":
         return [
@@ -210,11 +212,13 @@ def validate_os(path: str, spec: Object) -> list[Cause]:
         for field in _LINUX_SPEC
         if spec.get(field) or (field in spec and field in ("hostUsers", "shareProcessNamespace"))
     ]
-    wrong += _linux_only(contexts, _LINUX_CONTEXT)
-    return wrong + _linux_only(of_containers, _LINUX_CONTAINER)
+    wrong += _forbid_linux_only_fields(contexts, _LINUX_CONTEXT)
+    return wrong + _forbid_linux_only_fields(of_containers, _LINUX_CONTAINER)
 
 
-def _linux_only(contexts: list[tuple[str, Object]], names: tuple[str, ...]) -> list[Cause]:
+def _forbid_linux_only_fields(
+    contexts: list[tuple[str, Object]], names: tuple[str, ...]
+) -> list[Cause]:
     return [
         fields.forbidden(f"{at}.{field}", _NOT_FOR_WINDOWS)
         for at, context in contexts

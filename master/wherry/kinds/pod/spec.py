@@ -9,7 +9,7 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.annotations import validate_annotations, validate_profiles
 from wherry.kinds.pod.container import (
-    Surroundings,
+    PodContext,
     check_image,
     validate_common,
     validate_container,
@@ -19,11 +19,11 @@ from wherry.kinds.pod.resources import validate_pod_level, validate_resources
 from wherry.kinds.pod.scheduling import (
     check_preemption,
     validate_affinity,
-    validate_spreads,
     validate_toleration,
+    validate_topology_spread,
 )
 from wherry.kinds.pod.security import (
-    each_container,
+    containers_with_paths,
     validate_host_users,
     validate_os,
     validate_pod_security,
@@ -31,8 +31,8 @@ from wherry.kinds.pod.security import (
 from wherry.kinds.pod.volume import validate_volumes
 from wherry.kinds.pod.windows import validate_host_process
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import check_ip, choice, in_range
-from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, Test
+from wherry.kinds.rules.formats import check_in_range, check_ip, check_required_enum
+from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, FieldTest, RuleTable
 
 _RESTART_POLICIES = ("Always", "OnFailure", "Never")
 _MAX_ACTIVE_DEADLINE = (1 << 31) - 1
@@ -56,7 +56,7 @@ def validate_template(path: str, template: Object) -> list[Cause]:
     return wrong
 
 
-def validate_endless_template(path: str, template: Object, owner: str) -> list[Cause]:
+def validate_long_running_template(path: str, template: Object, owner: str) -> list[Cause]:
     """Check the pod template of a workload that needs `restartPolicy: Always`."""
     wrong = validate_template(path, template)
     spec = template.get("spec", {})
@@ -73,26 +73,26 @@ def validate_pod(path: str, spec: Object, meta: Object) -> list[Cause]:
     """Return the errors in a Pod's spec, including the checks that a template is spared."""
     wrong = validate_spec(path, spec, meta)
     if not spec.get("serviceAccountName"):
-        wrong += _tokens(path, spec)
+        wrong += _check_token_projections(path, spec)
     for field in ("containers", "initContainers"):
         for index, container in enumerate(spec.get(field, ())):
             wrong += check_image(f"{path}.{field}[{index}]", container)
     return wrong
 
 
-def _env_files(path: str, spec: Object) -> list[Cause]:
+def _check_file_key_refs(path: str, spec: Object) -> list[Cause]:
     """Check that each `fileKeyRef` names an emptyDir."""
     wrong = []
-    for at, container in each_container(path, spec):
+    for at, container in containers_with_paths(path, spec):
         for index, variable in enumerate(container.get("env", ())):
             if "valueFrom" in variable and "fileKeyRef" in variable["valueFrom"]:
                 name = variable["valueFrom"]["fileKeyRef"].get("volumeName", "")
                 where = f"{at}.env[{index}].valueFrom.fileKeyRef.volumeName"
-                wrong += _env_volume(where, name, spec.get("volumes", []))
+                wrong += _check_env_file_volume(where, name, spec.get("volumes", []))
     return wrong
 
 
-def _env_volume(path: str, name: str, volumes: list[Object]) -> list[Cause]:
+def _check_env_file_volume(path: str, name: str, volumes: list[Object]) -> list[Cause]:
     volume = next((each for each in reversed(volumes) if each.get("name", "") == name), None)
     if volume is None:
         return [fields.not_found(path, name)]
@@ -100,7 +100,7 @@ def _env_volume(path: str, name: str, volumes: list[Object]) -> list[Cause]:
     return [] if "emptyDir" in volume else [fields.invalid(path, name, detail)]
 
 
-def _tokens(path: str, spec: Object) -> list[Cause]:
+def _check_token_projections(path: str, spec: Object) -> list[Cause]:
     detail = "must not be specified when serviceAccountName is not set"
     return [
         fields.forbidden(
@@ -121,36 +121,36 @@ def validate_spec(path: str, spec: Object, meta: Object | None = None) -> list[C
         meta: The pod's metadata; None for a pod template.
     """
     volumes, wrong = validate_volumes(f"{path}.volumes", spec.get("volumes", []), meta)
-    claims = _resource_claims(f"{path}.resourceClaims", spec.get("resourceClaims", []), wrong)
-    pod = Surroundings(
+    claims = _check_resource_claims(f"{path}.resourceClaims", spec.get("resourceClaims", []), wrong)
+    pod = PodContext(
         volumes,
         claims,
         spec.get("terminationGracePeriodSeconds", 30),
         spec.get("hostUsers", True),
         spec.get("restartPolicy", ""),
     )
-    wrong += _containers(path, spec, pod)
+    wrong += _check_containers(path, spec, pod)
     if "resources" in spec:
         wrong += validate_pod_level(f"{path}.resources", spec, claims)
     if spec.get("hostNetwork"):
-        wrong += _host_network(path, spec, is_pod=meta is not None)
-    wrong += choice(path, spec, "restartPolicy", _RESTART_POLICIES)
-    wrong += choice(path, spec, "dnsPolicy", _DNS_POLICIES)
+        wrong += _check_host_network(path, spec, is_pod=meta is not None)
+    wrong += check_required_enum(path, spec, "restartPolicy", _RESTART_POLICIES)
+    wrong += check_required_enum(path, spec, "dnsPolicy", _DNS_POLICIES)
     if "nodeSelector" in spec:
         wrong += names.check_labels(f"{path}.nodeSelector", spec["nodeSelector"])
     wrong += validate_pod_security(path, spec)
     if "affinity" in spec:
         wrong += validate_affinity(f"{path}.affinity", spec["affinity"])
-    wrong += _dns(path, spec)
+    wrong += _check_dns_config(path, spec)
     wrong += _GATES(path, spec)
-    wrong += validate_host_process(path, spec, each_container(path, spec))
+    wrong += validate_host_process(path, spec, containers_with_paths(path, spec))
     wrong += validate_host_users(path, spec)
     if "hostnameOverride" in spec:
-        wrong += _hostname_override(f"{path}.hostnameOverride", spec)
-    return wrong + _REST(path, spec) + validate_os(path, spec) + _env_files(path, spec)
+        wrong += _check_hostname_override(f"{path}.hostnameOverride", spec)
+    return wrong + _REST(path, spec) + validate_os(path, spec) + _check_file_key_refs(path, spec)
 
 
-def _hostname_override(path: str, spec: Object) -> list[Cause]:
+def _check_hostname_override(path: str, spec: Object) -> list[Cause]:
     name = spec["hostnameOverride"]
     wrong = [
         fields.forbidden(path, f"may not be specified when {other} is true")
@@ -159,39 +159,39 @@ def _hostname_override(path: str, spec: Object) -> list[Cause]:
     ]
     if len(name) > 64:
         wrong.append(fields.too_long(path, 64))
-    return wrong + names.check(path, name, names.dns1123_subdomain)
+    return wrong + names.check(path, name, names.dns1123_subdomain_errors)
 
 
-def _scheduling_gates(path: str, gates: list[Object]) -> list[Cause]:
+def _check_scheduling_gates(path: str, gates: list[Object]) -> list[Cause]:
     """Check that the names of `schedulingGates` are valid and unique."""
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, gate in enumerate(gates):
         at, name = f"{path}[{index}]", gate.get("name", "")
-        wrong += names.check(at, name, names.qualified_name)
+        wrong += names.check(at, name, names.qualified_name_errors)
         if name in seen:
             wrong.append(fields.duplicate(at, name))
         seen.add(name)
     return wrong
 
 
-def _overhead(path: str, overhead: Object) -> list[Cause]:
+def _check_overhead(path: str, overhead: Object) -> list[Cause]:
     return validate_resources(path, {"limits": overhead})
 
 
-def _deadline(path: str, seconds: int) -> list[Cause]:
-    return in_range(path, seconds, 1, _MAX_ACTIVE_DEADLINE)
+def _check_active_deadline(path: str, seconds: int) -> list[Cause]:
+    return check_in_range(path, seconds, 1, _MAX_ACTIVE_DEADLINE)
 
 
-_GATES = Rules(
+_GATES = RuleTable(
     ("readinessGates[].conditionType", TEXT, QUALIFIED),
-    ("schedulingGates", _scheduling_gates),
-    ("topologySpreadConstraints", validate_spreads),
+    ("schedulingGates", _check_scheduling_gates),
+    ("topologySpreadConstraints", validate_topology_spread),
 )
-_REST = Rules(
+_REST = RuleTable(
     ("serviceAccountName?", SUBDOMAIN),
     ("nodeName?", SUBDOMAIN),
-    ("activeDeadlineSeconds", _deadline),
+    ("activeDeadlineSeconds", _check_active_deadline),
     ("hostname?", LABEL),
     ("subdomain?", LABEL),
     ("tolerations[]", validate_toleration),
@@ -200,12 +200,12 @@ _REST = Rules(
     ("priorityClassName?", SUBDOMAIN),
     ("runtimeClassName", SUBDOMAIN),
     ("preemptionPolicy", check_preemption),
-    ("overhead?", _overhead),
+    ("overhead?", _check_overhead),
 )
 """Checks the fields of a pod spec that do not depend on other fields."""
 
 
-def _resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set[str]:
+def _check_resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set[str]:
     found: set[str] = set()
     for index, claim in enumerate(claims):
         at, name = f"{path}[{index}]", claim.get("name", "")
@@ -214,7 +214,7 @@ def _resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set
         elif name in found:
             wrong.append(fields.duplicate(f"{at}.name", name))
         else:
-            wrong += names.check(f"{at}.name", name, names.dns1123_label)
+            wrong += names.check(f"{at}.name", name, names.dns1123_label_errors)
         found.add(name)
         sources = [f for f in ("resourceClaimName", "resourceClaimTemplateName") if f in claim]
         if len(sources) == 2:
@@ -226,11 +226,11 @@ def _resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set
             detail = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
             wrong.append(fields.invalid(at, claim, detail))
         for field in sources:
-            wrong += names.check(f"{at}.{field}", claim[field], names.dns1123_subdomain)
+            wrong += names.check(f"{at}.{field}", claim[field], names.dns1123_subdomain_errors)
     return found
 
 
-def _containers(path: str, spec: Object, pod: Surroundings) -> list[Cause]:
+def _check_containers(path: str, spec: Object, pod: PodContext) -> list[Cause]:
     wrong: list[Cause] = []
     taken: set[str] = set()
     if not spec.get("containers"):
@@ -242,17 +242,17 @@ def _containers(path: str, spec: Object, pod: Surroundings) -> list[Cause]:
         for index, container in enumerate(spec.get(field, ())):
             wrong += validate(f"{path}.{field}[{index}]", container, pod, taken)
         if field == "containers":
-            wrong += _host_ports(f"{path}.containers", spec.get("containers", ()))
+            wrong += _check_host_ports(f"{path}.containers", spec.get("containers", ()))
     for container in spec.get("initContainers", ()):
         # One at a time: they run one after the other. Upstream's path is always the first's.
-        wrong += _host_ports(f"{path}.initContainers", [container])
+        wrong += _check_host_ports(f"{path}.initContainers", [container])
     if spec.get("ephemeralContainers"):
         at = f"{path}.ephemeralContainers"
-        wrong += validate_ephemeral(at, spec["ephemeralContainers"], pod, taken)
+        wrong += validate_ephemeral_containers(at, spec["ephemeralContainers"], pod, taken)
     return wrong
 
 
-def _host_ports(path: str, containers: Sequence[Object]) -> list[Cause]:
+def _check_host_ports(path: str, containers: Sequence[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     taken: set[tuple[str, str, int]] = set()
     for at, container in enumerate(containers):
@@ -268,7 +268,7 @@ def _host_ports(path: str, containers: Sequence[Object]) -> list[Cause]:
     return wrong
 
 
-def _host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]:
+def _check_host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]:
     """With `hostNetwork`, require `hostPort` to equal `containerPort`; a template may omit it."""
     detail = "must match `containerPort` when `hostNetwork` is true"
     return [
@@ -285,7 +285,7 @@ def _host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]:
 # -- DNS ----------------------------------------------------------------------------------------
 
 
-def _dns(path: str, spec: Object) -> list[Cause]:
+def _check_dns_config(path: str, spec: Object) -> list[Cause]:
     """Check a pod spec's `dnsConfig`, which `dnsPolicy: None` requires."""
     config, at = spec.get("dnsConfig"), f"{path}.dnsConfig"
     if spec.get("dnsPolicy") == "None":
@@ -298,36 +298,36 @@ def _dns(path: str, spec: Object) -> list[Cause]:
     return [] if config is None else _dns_config(at, config)
 
 
-def _at_most(most: int, what: str) -> Test:
+def _max_items_test(most: int, what: str) -> FieldTest:
     detail = f"must not have more than {most} {what}"
-    return Test(
+    return FieldTest(
         lambda found: len(found) <= most, lambda path, all_: [fields.invalid(path, all_, detail)]
     )
 
 
-def _searched(path: str, searches: list[str]) -> list[Cause]:
+def _check_search_list_length(path: str, searches: list[str]) -> list[Cause]:
     most, length = 2048, len(" ".join(searches))
     detail = f"must not have more than {most} characters (including spaces) in the search list"
     return [fields.invalid(path, searches, detail)] if length > most else []
 
 
-def _search(path: str, domain: str) -> list[Cause]:
+def _check_search_domain(path: str, domain: str) -> list[Cause]:
     if domain == ".":
         return []
-    return names.check(path, domain.removesuffix("."), names.dns_search)
+    return names.check(path, domain.removesuffix("."), names.dns_search_errors)
 
 
-def _named(path: str, option: Object) -> list[Cause]:
+def _require_option_name(path: str, option: Object) -> list[Cause]:
     return [] if option.get("name") else [fields.required(path, "must not be empty")]
 
 
-_dns_config = Rules(
-    ("nameservers", _at_most(3, "nameservers")),
+_dns_config = RuleTable(
+    ("nameservers", _max_items_test(3, "nameservers")),
     ("nameservers[]", check_ip),
-    ("searches", _at_most(32, "search paths")),
-    ("searches", _searched),
-    ("searches[]", _search),
-    ("options[]", _named),
+    ("searches", _max_items_test(32, "search paths")),
+    ("searches", _check_search_list_length),
+    ("searches[]", _check_search_domain),
+    ("options[]", _require_option_name),
 )
 
 
@@ -346,8 +346,8 @@ _NOT_EPHEMERAL = (
 )
 
 
-def validate_ephemeral(
-    path: str, ephemeral: list[Object], pod: Surroundings, others: Collection[str]
+def validate_ephemeral_containers(
+    path: str, ephemeral: list[Object], pod: PodContext, others: Collection[str]
 ) -> list[Cause]:
     """Return the errors in a pod's `ephemeralContainers`.
 

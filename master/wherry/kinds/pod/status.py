@@ -5,10 +5,10 @@ from typing import Final
 
 from wherry.api import Object
 from wherry.api.errors import Cause
-from wherry.kinds.pod.reports import validate_extended_claim, validate_reports
+from wherry.kinds.pod.reports import validate_extended_claim, validate_user_and_devices
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_ip
-from wherry.kinds.rules.table import Rules, Test, at_least
+from wherry.kinds.rules.table import FieldTest, RuleTable, at_least
 
 GATED: Final[Mapping[str, str]] = {
     "type": "PodScheduled",
@@ -17,14 +17,14 @@ GATED: Final[Mapping[str, str]] = {
     "message": "Scheduling is blocked due to non-empty scheduling gates",
 }
 _GENERATION = at_least(0, "must be a non-negative integer")
-_TYPE = Test(
-    lambda condition: not names.qualified_name(condition.get("type", "")),
+_TYPE = FieldTest(
+    lambda condition: not names.qualified_name_errors(condition.get("type", "")),
     lambda at, condition: names.check(
-        f"{at}.Type", condition.get("type", ""), names.qualified_name
+        f"{at}.Type", condition.get("type", ""), names.qualified_name_errors
     ),
 )
 """Checks a pod condition's type; Kubernetes spells its error path `Type`."""
-_CONDITIONS = Rules(
+_CONDITIONS = RuleTable(
     ("conditions[].observedGeneration", _GENERATION),
     ("conditions[]", _TYPE),
     ("observedGeneration", _GENERATION),
@@ -38,26 +38,26 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
     wrong = _CONDITIONS("status", status)
     nominated = status.get("nominatedNodeName")
     if nominated and nominated != was.get("nominatedNodeName"):
-        wrong += _nominated("status.nominatedNodeName", nominated, old.get("spec", {}))
+        wrong += _check_nominated_node("status.nominatedNodeName", nominated, old.get("spec", {}))
     if was.get("qosClass") and status.get("qosClass") != was["qosClass"]:
         wrong.append(fields.invalid("status.qosClass", status.get("qosClass"), fields.IMMUTABLE))
     for field in ("container", "initContainer", "ephemeralContainer"):
-        wrong += _restarted(field, status, was, spec)
-        wrong += validate_reports(field, status.get(f"{field}Statuses", []), spec)
+        wrong += _forbid_invalid_restart(field, status, was, spec)
+        wrong += validate_user_and_devices(field, status.get(f"{field}Statuses", []), spec)
     if "resourceClaimStatuses" in status:
-        wrong += _claims(status["resourceClaimStatuses"], spec)
+        wrong += _check_claim_statuses(status["resourceClaimStatuses"], spec)
     if (claim := status.get("extendedResourceClaimStatus")) is not None:
         wrong += validate_extended_claim("status.extendedResourceClaimStatus", claim, spec)
     for field in ("podIPs", "hostIPs"):
         if status.get(field) and status[field] != was.get(field):
-            wrong += _addresses(f"status.{field}", status[field])
+            wrong += _check_ips(f"status.{field}", status[field])
     if status.get("hostIPs") and status.get("hostIP", "") != status["hostIPs"][0].get("ip", ""):
         first = status["hostIPs"][0].get("ip", "")
         wrong.append(fields.invalid("status.hostIPs[0].ip", first, "must be equal to `hostIP`"))
     return wrong
 
 
-def default_addresses(status: Object) -> None:
+def default_pod_ips(status: Object) -> None:
     """Make a pod's `podIP` and `podIPs[0]` agree; if they differ, `podIP` wins."""
     ip, first = status.get("podIP"), status.get("podIPs", [{}])[0].get("ip")
     if ip and ip != first:
@@ -66,7 +66,7 @@ def default_addresses(status: Object) -> None:
         status["podIP"] = first
 
 
-def keep_generations(status: Object, was: Object) -> None:
+def keep_observed_generations(status: Object, was: Object) -> None:
     """Keep `observedGeneration` of a pod's status and conditions if an older client omits it."""
     if not status.get("observedGeneration") and was.get("observedGeneration"):
         status["observedGeneration"] = was["observedGeneration"]
@@ -81,15 +81,15 @@ def keep_generations(status: Object, was: Object) -> None:
             condition["observedGeneration"] = generation
 
 
-def _nominated(path: str, node: str, spec: Object) -> list[Cause]:
-    wrong = names.check(path, node, names.dns1123_subdomain)
+def _check_nominated_node(path: str, node: str, spec: Object) -> list[Cause]:
+    wrong = names.check(path, node, names.dns1123_subdomain_errors)
     if spec.get("nodeName"):
         detail = "may not be set on pods that are already bound to a node"
         wrong.append(fields.forbidden(path, detail))
     return wrong
 
 
-def _addresses(path: str, addresses: list[Object]) -> list[Cause]:
+def _check_ips(path: str, addresses: list[Object]) -> list[Cause]:
     """Check a pod's `podIPs` or `hostIPs`: valid addresses, at most one for each IP family."""
     texts = [each.get("ip", "") for each in addresses]
     wrong = [c for index, ip in enumerate(texts) for c in check_ip(f"{path}[{index}]", ip)]
@@ -99,7 +99,7 @@ def _addresses(path: str, addresses: list[Object]) -> list[Cause]:
     return wrong
 
 
-def _claims(statuses: list[Object], spec: Object) -> list[Cause]:
+def _check_claim_statuses(statuses: list[Object], spec: Object) -> list[Cause]:
     wanted = {claim.get("name") for claim in spec.get("resourceClaims", ())}
     wrong: list[Cause] = []
     seen: set[str] = set()
@@ -112,11 +112,11 @@ def _claims(statuses: list[Object], spec: Object) -> list[Cause]:
             wrong.append(fields.duplicate(at, name))
         seen.add(name)
         if "resourceClaimName" in each:
-            wrong += names.check(at, each["resourceClaimName"], names.dns1123_subdomain)
+            wrong += names.check(at, each["resourceClaimName"], names.dns1123_subdomain_errors)
     return wrong
 
 
-def _restarted(sort: str, status: Object, was: Object, spec: Object) -> list[Cause]:
+def _forbid_invalid_restart(sort: str, status: Object, was: Object, spec: Object) -> list[Cause]:
     """Refuse a status that restarts a terminated container against its restart policy."""
     field = f"{sort}Statuses"
     policy = "Never" if sort == "ephemeralContainer" else spec.get("restartPolicy", "")
@@ -132,14 +132,14 @@ def _restarted(sort: str, status: Object, was: Object, spec: Object) -> list[Cau
     wrong: list[Cause] = []
     for index, each in enumerate(was[field]):
         ended, name = each.get("state", {}).get("terminated"), each.get("name")
-        if ended is None or name not in running or _all_restart(spec):
+        if ended is None or name not in running or _has_restart_all_rule(spec):
             continue
-        if not _restarts(containers.get(name, {}), policy, ended.get("exitCode", 0)):
+        if not _should_restart(containers.get(name, {}), policy, ended.get("exitCode", 0)):
             wrong.append(fields.forbidden(f"status.{field}[{index}].state", detail))
     return wrong
 
 
-def _restarts(container: Object, pod_policy: str, exit_code: int) -> bool:
+def _should_restart(container: Object, pod_policy: str, exit_code: int) -> bool:
     """Tell whether a container that exited with `exit_code` is to be restarted.
 
     Its `restartPolicyRules` decide first, then its own `restartPolicy`, and else `pod_policy`.
@@ -152,7 +152,7 @@ def _restarts(container: Object, pod_policy: str, exit_code: int) -> bool:
     return policy == "Always" or (policy == "OnFailure" and exit_code != 0)
 
 
-def _all_restart(spec: Object) -> bool:
+def _has_restart_all_rule(spec: Object) -> bool:
     return any(
         rule.get("action") == "RestartAllContainers"
         for field in ("initContainers", "containers")

@@ -21,10 +21,10 @@ def validate_update(new: Object, old: Object) -> list[Cause]:
         if len(now) != len(was):
             detail = "pod updates may not add or remove containers"
             return [fields.forbidden(f"spec.{field}", detail)]
-    wrong = _active_deadline(new, old)
+    wrong = _check_deadline_update(new, old)
     if wrong and "activeDeadlineSeconds" in new:
         return wrong
-    wrong += _tolerations(new.get("tolerations", []), old.get("tolerations", []))
+    wrong += _check_tolerations_update(new.get("tolerations", []), old.get("tolerations", []))
     had = {gate.get("name", "") for gate in old.get("schedulingGates", ())}
     gates = {gate.get("name", ""): at for at, gate in enumerate(new.get("schedulingGates", ()))}
     wrong += [
@@ -36,14 +36,16 @@ def validate_update(new: Object, old: Object) -> list[Cause]:
         if name not in had
     ]
     if had:
-        wrong += _node_selector(new.get("nodeSelector", {}), old.get("nodeSelector", {}))
-        wrong += _node_affinity(_affinity_to_nodes(new), _affinity_to_nodes(old))
-    if _fixed(new, old) != _fixed(old, old):
+        wrong += _check_node_selector_update(
+            new.get("nodeSelector", {}), old.get("nodeSelector", {})
+        )
+        wrong += _check_node_affinity_update(_get_node_affinity(new), _get_node_affinity(old))
+    if _immutable_spec_part(new, old) != _immutable_spec_part(old, old):
         wrong.append(fields.forbidden("spec", _FORBIDDEN))
     return wrong
 
 
-def _node_selector(new: Object, old: Object) -> list[Cause]:
+def _check_node_selector_update(new: Object, old: Object) -> list[Cause]:
     """Allow only additions to the `nodeSelector` of a pod that has scheduling gates."""
     if old.items() <= new.items():
         return []
@@ -51,12 +53,12 @@ def _node_selector(new: Object, old: Object) -> list[Cause]:
     return [fields.invalid("spec.nodeSelector", new, detail)]
 
 
-def _affinity_to_nodes(spec: Object) -> Object:
+def _get_node_affinity(spec: Object) -> Object:
     found: Object = spec.get("affinity", {}).get("nodeAffinity", {})
     return found
 
 
-def _node_affinity(new: Object, old: Object) -> list[Cause]:
+def _check_node_affinity_update(new: Object, old: Object) -> list[Cause]:
     """Allow only additions to the required node affinity terms of a pod with scheduling gates."""
     path = f"spec.affinity.nodeAffinity.{_REQUIRED}.nodeSelectorTerms"
     before = old.get(_REQUIRED, {}).get("nodeSelectorTerms", [])
@@ -68,11 +70,11 @@ def _node_affinity(new: Object, old: Object) -> list[Cause]:
     return [
         fields.invalid(f"{path}[{index}]", now[index], detail)
         for index, term in enumerate(before)
-        if not _only_narrower(now[index], term)
+        if not _only_adds_requirements(now[index], term)
     ]
 
 
-def _only_narrower(new: Object, old: Object) -> bool:
+def _only_adds_requirements(new: Object, old: Object) -> bool:
     parts = [
         (new.get(field, []), old.get(field, [])) for field in ("matchExpressions", "matchFields")
     ]
@@ -81,7 +83,7 @@ def _only_narrower(new: Object, old: Object) -> bool:
     return all(now[: len(was)] == was for now, was in parts)
 
 
-def _active_deadline(new: Object, old: Object) -> list[Cause]:
+def _check_deadline_update(new: Object, old: Object) -> list[Cause]:
     path = "spec.activeDeadlineSeconds"
     was, is_ = old.get("activeDeadlineSeconds"), new.get("activeDeadlineSeconds")
     if is_ == was:
@@ -95,7 +97,7 @@ def _active_deadline(new: Object, old: Object) -> list[Cause]:
     return []
 
 
-def _tolerations(new: list[Object], old: list[Object]) -> list[Cause]:
+def _check_tolerations_update(new: list[Object], old: list[Object]) -> list[Cause]:
     """Allow only new tolerations and changes of `tolerationSeconds` in a pod update."""
     if new is old or {_without_seconds(t) for t in old} <= {_without_seconds(t) for t in new}:
         return []
@@ -107,7 +109,7 @@ def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
     return frozenset((k, v) for k, v in toleration.items() if k != "tolerationSeconds")
 
 
-def _fixed(spec: Object, old: Object) -> Object:
+def _immutable_spec_part(spec: Object, old: Object) -> Object:
     """Return the part of a pod's `spec` that an update may not change, for comparison.
 
     While the stored spec `old` has `schedulingGates`, `nodeSelector` and node affinity are left

@@ -9,15 +9,15 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.certificate import check_signer
 from wherry.kinds.pod.container import FILE_FIELDS, check_field_ref, check_resource_ref
-from wherry.kinds.pod.volume_source import ORDER, SHARED, check_driver_name, check_portal
+from wherry.kinds.pod.volume_source import ORDER, SHARED, check_driver_name, check_iscsi_portal
 from wherry.kinds.pod_certificate import PATHS, validate_projection
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import (
-    amount_of,
-    check_descending,
+    check_descending_path,
     check_file_name,
     check_token_lifetime,
-    need,
+    quantity_value,
+    require_fields,
 )
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import (
@@ -26,12 +26,12 @@ from wherry.kinds.rules.table import (
     STRUCT,
     TEXT,
     Check,
+    FieldTest,
     Row,
-    Rules,
-    Test,
+    RuleTable,
     one_of,
 )
-from wherry.kinds.trust_bundle import name_faults
+from wherry.kinds.trust_bundle import bundle_name_errors
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 
 _PROJECTED = (
@@ -66,13 +66,13 @@ def validate_volumes(
     found: dict[str, Object] = {}
     for index, volume in enumerate(volumes):
         at, name = f"{path}[{index}]", volume.get("name", "")
-        bad = _source(at, volume, is_pod=meta is not None)
+        bad = _check_volume_source(at, volume, is_pod=meta is not None)
         if pod_name and "ephemeral" in volume and name:
-            bad += _claim_name(f"{at}.name", name, f"{pod_name}-{name}")
+            bad += _check_ephemeral_pvc_name(f"{at}.name", name, f"{pod_name}-{name}")
         if not name:
             bad.append(fields.required(f"{at}.name"))
         else:
-            bad += names.check(f"{at}.name", name, names.dns1123_label)
+            bad += names.check(f"{at}.name", name, names.dns1123_label_errors)
         if name in found:
             bad.append(fields.duplicate(f"{at}.name", name))
         if not bad:
@@ -85,12 +85,12 @@ def validate_volumes(
     return found, wrong
 
 
-def _claim_name(path: str, volume: str, claim: str) -> list[Cause]:
-    reasons = names.dns1123_subdomain(claim)
+def _check_ephemeral_pvc_name(path: str, volume: str, claim: str) -> list[Cause]:
+    reasons = names.dns1123_subdomain_errors(claim)
     return [fields.invalid(path, volume, f'PVC name "{claim}": {why}') for why in reasons]
 
 
-def _source(path: str, volume: Object, *, is_pod: bool) -> list[Cause]:
+def _check_volume_source(path: str, volume: Object, *, is_pod: bool) -> list[Cause]:
     if len(volume) <= ("name" in volume):
         return [fields.required(path, "must specify a volume type")]
     kinds = [kind for kind in volume if kind != "name"]
@@ -100,9 +100,9 @@ def _source(path: str, volume: Object, *, is_pod: bool) -> list[Cause]:
     check = SOURCES.get(first) or SHARED[first]
     wrong = check(f"{path}.{first}", volume[first])
     if first == "image" and is_pod:
-        wrong += need(f"{path}.image", volume["image"], "reference")
+        wrong += require_fields(f"{path}.image", volume["image"], "reference")
     if first == "iscsi":
-        wrong += check_portal(path, volume.get("name", ""), volume["iscsi"])
+        wrong += check_iscsi_portal(path, volume.get("name", ""), volume["iscsi"])
     return wrong + [
         fields.forbidden(
             f"{path}.{_SPELLED.get(kind, kind)}", "may not specify more than 1 volume type"
@@ -111,7 +111,7 @@ def _source(path: str, volume: Object, *, is_pod: bool) -> list[Cause]:
     ]
 
 
-_MODE = Test(
+_MODE = FieldTest(
     lambda mode: 0 <= mode <= 0o777,
     lambda path, mode: [
         fields.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive")
@@ -124,20 +124,24 @@ _FILES: tuple[Row, ...] = (
 )
 
 
-def _size_limit(path: str, amount: str) -> list[Cause]:
+def _check_size_limit(path: str, amount: str) -> list[Cause]:
     detail = "SizeLimit field must be a valid resource quantity"
-    return [] if amount_of(amount) >= 0 else [fields.forbidden(path, detail)]
+    return [] if quantity_value(amount) >= 0 else [fields.forbidden(path, detail)]
 
 
-def _downward(path: str, source: Object) -> list[Cause]:
+def _check_downward_api(path: str, source: Object) -> list[Cause]:
     """Check a `downwardAPI` volume; as in Kubernetes, errors name the volume and not the item."""
     return [
         *_DEFAULT_MODE(path, source),
-        *(cause for item in source.get("items", ()) for cause in _told(path, item)),
+        *(
+            cause
+            for item in source.get("items", ())
+            for cause in _check_downward_api_item(path, item)
+        ),
     ]
 
 
-def _told(path: str, item: Object) -> list[Cause]:
+def _check_downward_api_item(path: str, item: Object) -> list[Cause]:
     wrong = _TOLD_FILE(path, item)
     if "fieldRef" in item:
         wrong += check_field_ref(f"{path}.fieldRef", item["fieldRef"], FILE_FIELDS)
@@ -152,12 +156,12 @@ def _told(path: str, item: Object) -> list[Cause]:
     return wrong + _TOLD_MODE(path, item)
 
 
-_DEFAULT_MODE = Rules(("defaultMode", _MODE))
-_TOLD_FILE = Rules(("path", REQUIRED, check_file_name))
-_TOLD_MODE = Rules(("mode", _MODE))
+_DEFAULT_MODE = RuleTable(("defaultMode", _MODE))
+_TOLD_FILE = RuleTable(("path", REQUIRED, check_file_name))
+_TOLD_MODE = RuleTable(("mode", _MODE))
 
 
-def _projected(path: str, source: Object) -> list[Cause]:
+def _check_projected(path: str, source: Object) -> list[Cause]:
     wrong = _DEFAULT_MODE(path, source)
     taken: set[str] = set()
     for index, each in enumerate(source.get("sources", ())):
@@ -165,10 +169,10 @@ def _projected(path: str, source: Object) -> list[Cause]:
         kinds = [kind for kind in _PROJECTED if kind in each]
         for kind in kinds:
             if kind == "serviceAccountToken":
-                wrong += _token(path, f"{at}.{kind}", each[kind])
+                wrong += _check_token_projection(path, f"{at}.{kind}", each[kind])
             else:
                 wrong += _PROJECTIONS[kind](f"{at}.{kind}", each[kind])
-            for file, shown in _files_of(kind, each[kind]):
+            for file, shown in _projected_file_paths(kind, each[kind]):
                 if file in taken:
                     detail = "conflicting duplicate paths"
                     wrong.append(fields.invalid(path, shown, detail))
@@ -179,7 +183,7 @@ def _projected(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
-def _files_of(kind: str, source: Object) -> list[tuple[str, str]]:
+def _projected_file_paths(kind: str, source: Object) -> list[tuple[str, str]]:
     """Return each file path of a projected source, with the value that a conflict's error shows."""
     if kind == "clusterTrustBundle":
         return [(source.get("path", ""), source.get("path", ""))]
@@ -190,7 +194,7 @@ def _files_of(kind: str, source: Object) -> list[tuple[str, str]]:
     return [(file, source.get("name", "") if named else file) for file in files]
 
 
-def _token(volume: str, path: str, source: Object) -> list[Cause]:
+def _check_token_projection(volume: str, path: str, source: Object) -> list[Cause]:
     """Check a projected `serviceAccountToken`; as in Kubernetes, path errors name the volume."""
     seconds = source.get("expirationSeconds", 3600)
     wrong = check_token_lifetime(f"{path}.expirationSeconds", seconds)
@@ -199,12 +203,12 @@ def _token(volume: str, path: str, source: Object) -> list[Cause]:
     return wrong + check_file_name(f"{volume}.path", source["path"])
 
 
-def _bundle(path: str, source: Object) -> list[Cause]:
+def _check_trust_bundle(path: str, source: Object) -> list[Cause]:
     wrong: list[Cause] = []
     if "name" in source and "signerName" in source:
         wrong.append(fields.invalid(path, source, "only one of name and signerName may be used"))
     elif "name" in source:
-        wrong += _named_bundle(path, source)
+        wrong += _check_trust_bundle_name(path, source)
     elif "signerName" in source:
         at, signer = f"{path}.signerName", source["signerName"]
         wrong += [] if signer else [fields.required(at, "must be a valid signer name")]
@@ -217,12 +221,12 @@ def _bundle(path: str, source: Object) -> list[Cause]:
     return wrong + check_file_name(f"{path}.path", source["path"])
 
 
-def _named_bundle(path: str, source: Object) -> list[Cause]:
+def _check_trust_bundle_name(path: str, source: Object) -> list[Cause]:
     at, name = f"{path}.name", source["name"]
     wrong = [] if name else [fields.required(at, "must be a valid object name")]
     wrong += [
         fields.invalid(at, name, f"not a valid clustertrustbundlename: {why}")
-        for why in name_faults(name, name.rpartition(":")[0].replace(":", "/"))
+        for why in bundle_name_errors(name, name.rpartition(":")[0].replace(":", "/"))
     ]
     if "labelSelector" in source:
         detail = "labelSelector must be unset if name is specified"
@@ -230,7 +234,7 @@ def _named_bundle(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
-def _only_notes(path: str, meta: Object) -> list[Cause]:
+def _check_template_metadata(path: str, meta: Object) -> list[Cause]:
     return [
         fields.forbidden(f"{path}.{field}", "cannot be set")
         for field in meta
@@ -238,39 +242,41 @@ def _only_notes(path: str, meta: Object) -> list[Cause]:
     ]
 
 
-def _publish_secret(path: str, source: Object) -> list[Cause]:
+def _check_publish_secret(path: str, source: Object) -> list[Cause]:
     """Check the `nodePublishSecretRef` of an inline CSI volume."""
     if "nodePublishSecretRef" not in source:
         return []
     secret = source["nodePublishSecretRef"].get("name", "")
     if not secret:
         return [fields.required(f"{path}.nodePublishSecretRef.name")]
-    return names.check(f"{path}.name", secret, names.dns1123_subdomain)
+    return names.check(f"{path}.name", secret, names.dns1123_subdomain_errors)
 
 
-_NAMED_FILES = Rules(("name", REQUIRED), *_FILES)
+_NAMED_FILES = RuleTable(("name", REQUIRED), *_FILES)
 _PROJECTIONS: Mapping[str, Check] = {
     "secret": _NAMED_FILES,
     "configMap": _NAMED_FILES,
-    "downwardAPI": _downward,
-    "clusterTrustBundle": _bundle,
+    "downwardAPI": _check_downward_api,
+    "clusterTrustBundle": _check_trust_bundle,
     "podCertificate": validate_projection,
 }
 SOURCES: Mapping[str, Check] = {
-    "emptyDir": Rules(("sizeLimit", _size_limit)),
-    "secret": Rules(("secretName", REQUIRED), ("defaultMode", _MODE), *_FILES),
-    "configMap": Rules(("name", REQUIRED), ("defaultMode", _MODE), *_FILES),
-    "downwardAPI": _downward,
-    "projected": _projected,
-    "persistentVolumeClaim": Rules(("claimName", REQUIRED)),
-    "ephemeral": Rules(
+    "emptyDir": RuleTable(("sizeLimit", _check_size_limit)),
+    "secret": RuleTable(("secretName", REQUIRED), ("defaultMode", _MODE), *_FILES),
+    "configMap": RuleTable(("name", REQUIRED), ("defaultMode", _MODE), *_FILES),
+    "downwardAPI": _check_downward_api,
+    "projected": _check_projected,
+    "persistentVolumeClaim": RuleTable(("claimName", REQUIRED)),
+    "ephemeral": RuleTable(
         ("volumeClaimTemplate", PRESENT),
         ("volumeClaimTemplate.metadata.annotations", names.check_annotations),
         ("volumeClaimTemplate.metadata.labels", names.check_labels),
-        ("volumeClaimTemplate.metadata", _only_notes),
+        ("volumeClaimTemplate.metadata", _check_template_metadata),
         ("volumeClaimTemplate.spec", STRUCT, validate_claim_spec),
     ),
-    "gitRepo": Rules(("repository", REQUIRED), ("directory", check_descending)),
-    "image": Rules(("pullPolicy", REQUIRED, one_of("Always", "IfNotPresent", "Never"))),
-    "csi": Rules(("driver", REQUIRED), ("driver", TEXT, check_driver_name), ("", _publish_secret)),
+    "gitRepo": RuleTable(("repository", REQUIRED), ("directory", check_descending_path)),
+    "image": RuleTable(("pullPolicy", REQUIRED, one_of("Always", "IfNotPresent", "Never"))),
+    "csi": RuleTable(
+        ("driver", REQUIRED), ("driver", TEXT, check_driver_name), ("", _check_publish_secret)
+    ),
 }

@@ -14,9 +14,9 @@ from wherry.kinds.rules.table import (
     SUBDOMAIN,
     TEXT,
     Check,
+    FieldTest,
     Row,
-    Rules,
-    Test,
+    RuleTable,
     one_of,
 )
 
@@ -84,34 +84,37 @@ def check_driver_name(path: str, name: str) -> list[Cause]:
     """Check a CSI driver's name: a DNS subdomain in any case, of at most 63 characters."""
     wrong = [fields.too_long(path, 63)] if len(name) > 63 else []
     return wrong + [
-        fields.invalid(path, name, why) for why in names.dns1123_subdomain(name.lower())
+        fields.invalid(path, name, why) for why in names.dns1123_subdomain_errors(name.lower())
     ]
 
 
-def _up_to_255(detail: str) -> Test:
-    return Test(
+def _range_0_255_test(detail: str) -> FieldTest:
+    return FieldTest(
         lambda number: 0 <= number <= 255, lambda path, n: [fields.invalid(path, n, detail)]
     )
 
 
-_PARTITION: Row = ("partition", _up_to_255("must be between 1 and 255, inclusive"))  # 0 is none
-_LUN: Row = ("lun", _up_to_255("must be between 0 and 255, inclusive"))
-_SECRET_NAME: Row = ("secretRef", Rules(("name", REQUIRED)))
+_PARTITION: Row = (
+    "partition",
+    _range_0_255_test("must be between 1 and 255, inclusive"),
+)  # 0 is none
+_LUN: Row = ("lun", _range_0_255_test("must be between 0 and 255, inclusive"))
+_SECRET_NAME: Row = ("secretRef", RuleTable(("name", REQUIRED)))
 
 
-def _absolute(path: str, where: str) -> list[Cause]:
+def _check_absolute_path(path: str, where: str) -> list[Cause]:
     return [] if where[:1] == "/" else [fields.invalid(path, where, "must be an absolute path")]
 
 
-def _gce(path: str, source: Object) -> list[Cause]:
+def _check_gce_disk(path: str, source: Object) -> list[Cause]:
     at = f"{path.removesuffix('gcePersistentDisk')}persistentDisk"  # upstream's path
     return _GCE(at, source)
 
 
-_GCE = Rules(("pdName", REQUIRED), _PARTITION)
+_GCE = RuleTable(("pdName", REQUIRED), _PARTITION)
 
 
-def _initiator(unknown: str) -> Check:
+def _iscsi_name_check(unknown: str) -> Check:
     """Return a check of an iSCSI name; `unknown` is the message for an unknown prefix."""
 
     def check(path: str, name: str) -> list[Cause]:
@@ -123,27 +126,27 @@ def _initiator(unknown: str) -> Check:
     return check
 
 
-def _authenticated(path: str, source: Object) -> list[Cause]:
+def _require_chap_secret(path: str, source: Object) -> list[Cause]:
     asked = source.get("chapAuthDiscovery") or source.get("chapAuthSession")
     return [fields.required(f"{path}.secretRef")] if asked and "secretRef" not in source else []
 
 
-def _iscsi(unknown: str, *more: Row) -> Rules:
-    def initiator(path: str, source: Object) -> list[Cause]:
+def _iscsi_rules(unknown: str, *more: Row) -> RuleTable:
+    def check_initiator_name(path: str, source: Object) -> list[Cause]:
         if "initiatorName" not in source:
             return []
-        return _initiator(unknown)(f"{path}.initiatorname", source["initiatorName"])
+        return _iscsi_name_check(unknown)(f"{path}.initiatorname", source["initiatorName"])
 
-    return Rules(
+    return RuleTable(
         ("targetPortal", REQUIRED),
-        ("iqn", REQUIRED, _initiator(unknown)),
+        ("iqn", REQUIRED, _iscsi_name_check(unknown)),
         _LUN,
-        ("", _authenticated, initiator),
+        ("", _require_chap_secret, check_initiator_name),
         *more,
     )
 
 
-def check_portal(path: str, name: str, source: Object) -> list[Cause]:
+def check_iscsi_portal(path: str, name: str, source: Object) -> list[Cause]:
     """Check that `<volume name>:<targetPortal>` fits 64 bytes if iSCSI has `initiatorName`."""
     portal = source.get("targetPortal", "")
     if "initiatorName" not in source or len(f"{name}:{portal}".encode()) <= _MAX_PORTAL:
@@ -151,7 +154,7 @@ def check_portal(path: str, name: str, source: Object) -> list[Cause]:
     return [fields.invalid(f"{path}.name", name, _LONG_PORTAL)]
 
 
-def _fibre(path: str, source: Object) -> list[Cause]:
+def _check_fibre_channel(path: str, source: Object) -> list[Cause]:
     targets, ids, at = source.get("targetWWNs", []), source.get("wwids", []), f"{path}.targetWWNs"
     if not targets and not ids:
         detail = "must specify either targetWWNs or wwids, but not both"
@@ -164,17 +167,17 @@ def _fibre(path: str, source: Object) -> list[Cause]:
     return _FIBRE(path, source) if targets else []
 
 
-_FIBRE = Rules(_LUN)
+_FIBRE = RuleTable(_LUN)
 
 
-def _disk_uri(path: str, source: Object) -> list[Cause]:
+def _check_azure_disk_uri(path: str, source: Object) -> list[Cause]:
     managed, uri = source.get("kind") == "Managed", source.get("diskURI", "")
     if uri.startswith("/subscriptions/" if managed else "https://"):
         return []
     return [fields.unsupported(f"{path}.diskURI", uri, [_MANAGED if managed else _BLOB])]
 
 
-def _registry(path: str, source: Object) -> list[Cause]:
+def _check_quobyte_registry(path: str, source: Object) -> list[Cause]:
     registry = source.get("registry", "")
     if not registry:
         return [fields.required(f"{path}.registry", _PAIRS)]
@@ -188,7 +191,7 @@ def _registry(path: str, source: Object) -> list[Cause]:
     ]
 
 
-def _flocker(path: str, source: Object) -> list[Cause]:
+def _check_flocker(path: str, source: Object) -> list[Cause]:
     name, uuid = source.get("datasetName", ""), source.get("datasetUUID", "")
     wrong: list[Cause] = []
     if not name and not uuid:
@@ -201,7 +204,7 @@ def _flocker(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
-def _flex_options(path: str, options: Object) -> list[Cause]:
+def _check_flex_options(path: str, options: Object) -> list[Cause]:
     detail = "kubernetes.io and k8s.io namespaces are reserved"
     return [
         fields.invalid(f"{path}[{key}]", key, detail)
@@ -210,11 +213,11 @@ def _flex_options(path: str, options: Object) -> list[Cause]:
     ]
 
 
-def _host_path(path: str, source: Object) -> list[Cause]:
+def _check_host_path(path: str, source: Object) -> list[Cause]:
     return _HOST_PATH(path, source) if source.get("path") else [fields.required(f"{path}.path")]
 
 
-_HOST_PATH = Rules(
+_HOST_PATH = RuleTable(
     ("path", check_no_backsteps),
     (
         "type?",
@@ -230,41 +233,45 @@ _HOST_PATH = Rules(
         ),
     ),
 )
-_SECRET = Rules(("name", REQUIRED, SUBDOMAIN), ("namespace", REQUIRED, LABEL))
+_SECRET = RuleTable(("name", REQUIRED, SUBDOMAIN), ("namespace", REQUIRED, LABEL))
 SHARED: Final[Mapping[str, Check]] = {
-    "azureFile": Rules(("secretName", REQUIRED), ("shareName", REQUIRED)),
-    "cephfs": Rules(("monitors", REQUIRED)),
-    "glusterfs": Rules(("endpoints", REQUIRED), ("path", REQUIRED)),
-    "photonPersistentDisk": Rules(("pdID", REQUIRED)),
-    "portworxVolume": Rules(("volumeID", REQUIRED)),
-    "rbd": Rules(("monitors", REQUIRED), ("image", REQUIRED)),
-    "scaleIO": Rules(("gateway", REQUIRED), ("system", REQUIRED), ("volumeName", REQUIRED)),
-    "vsphereVolume": Rules(("volumePath", REQUIRED)),
-    "hostPath": _host_path,
-    "nfs": Rules(("server", REQUIRED), ("path", REQUIRED), ("path", TEXT, _absolute)),
-    "gcePersistentDisk": _gce,
-    "awsElasticBlockStore": Rules(("volumeID", REQUIRED), _PARTITION),
-    "iscsi": _iscsi("must be valid format starting with iqn, eui, or naa"),
-    "fc": _fibre,
-    "azureDisk": Rules(
+    "azureFile": RuleTable(("secretName", REQUIRED), ("shareName", REQUIRED)),
+    "cephfs": RuleTable(("monitors", REQUIRED)),
+    "glusterfs": RuleTable(("endpoints", REQUIRED), ("path", REQUIRED)),
+    "photonPersistentDisk": RuleTable(("pdID", REQUIRED)),
+    "portworxVolume": RuleTable(("volumeID", REQUIRED)),
+    "rbd": RuleTable(("monitors", REQUIRED), ("image", REQUIRED)),
+    "scaleIO": RuleTable(("gateway", REQUIRED), ("system", REQUIRED), ("volumeName", REQUIRED)),
+    "vsphereVolume": RuleTable(("volumePath", REQUIRED)),
+    "hostPath": _check_host_path,
+    "nfs": RuleTable(
+        ("server", REQUIRED), ("path", REQUIRED), ("path", TEXT, _check_absolute_path)
+    ),
+    "gcePersistentDisk": _check_gce_disk,
+    "awsElasticBlockStore": RuleTable(("volumeID", REQUIRED), _PARTITION),
+    "iscsi": _iscsi_rules("must be valid format starting with iqn, eui, or naa"),
+    "fc": _check_fibre_channel,
+    "azureDisk": RuleTable(
         ("diskName", REQUIRED),
         ("diskURI", REQUIRED),
         ("cachingMode", one_of("None", "ReadOnly", "ReadWrite")),
         ("kind", one_of("Dedicated", "Managed", "Shared")),
-        ("", _disk_uri),
+        ("", _check_azure_disk_uri),
     ),
-    "quobyte": Rules(("", _registry), ("volume", REQUIRED)),
-    "flocker": _flocker,
-    "flexVolume": Rules(("driver", REQUIRED), ("options", _flex_options)),
-    "cinder": Rules(("volumeID", REQUIRED), _SECRET_NAME),
-    "storageos": Rules(("volumeName", REQUIRED, LABEL), ("volumeNamespace?", LABEL), _SECRET_NAME),
+    "quobyte": RuleTable(("", _check_quobyte_registry), ("volume", REQUIRED)),
+    "flocker": _check_flocker,
+    "flexVolume": RuleTable(("driver", REQUIRED), ("options", _check_flex_options)),
+    "cinder": RuleTable(("volumeID", REQUIRED), _SECRET_NAME),
+    "storageos": RuleTable(
+        ("volumeName", REQUIRED, LABEL), ("volumeNamespace?", LABEL), _SECRET_NAME
+    ),
 }
 """The checks of volume sources that are the same in pods and PersistentVolumes."""
 PERSISTENT: Final[Mapping[str, Check]] = {
     **SHARED,
-    "iscsi": _iscsi("must be valid format", _SECRET_NAME),
-    "local": Rules(("path", REQUIRED, check_no_backsteps)),
-    "csi": Rules(
+    "iscsi": _iscsi_rules("must be valid format", _SECRET_NAME),
+    "local": RuleTable(("path", REQUIRED, check_no_backsteps)),
+    "csi": RuleTable(
         ("driver", REQUIRED),
         ("driver", TEXT, check_driver_name),
         ("volumeHandle", REQUIRED),

@@ -12,7 +12,7 @@ from wherry.api import Object
 from wherry.kinds.pod.annotations import APP_ARMOR, SECCOMP, SECCOMP_OF
 from wherry.kinds.pod.volume_source import OLD_VOLUMES
 from wherry.kinds.rules import names
-from wherry.kinds.rules.formats import amount_of
+from wherry.kinds.rules.formats import quantity_value
 
 _LISTS = ("initContainers", "containers", "ephemeralContainers")
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -47,21 +47,21 @@ _NODE_LABELS: Final = {
 }
 
 
-def warn_of_pod(obj: Object) -> list[str]:
+def pod_warnings(obj: Object) -> list[str]:
     """Return the API warnings for a pod: deprecated fields and probable mistakes."""
     meta = obj.get("metadata", {})
     name = meta.get("name", "")
-    reasons = names.dns1123_label(name) if name else ()
+    reasons = names.dns1123_label_errors(name) if name else ()
     found = [f"{_HOST_NAME}: [{' '.join(reasons)}]"] if reasons else []
-    return found + _warn("", meta, obj.get("spec", {}))
+    return found + _spec_warnings("", meta, obj.get("spec", {}))
 
 
-def warn_of_template(path: str, template: Object) -> list[str]:
+def pod_template_warnings(path: str, template: Object) -> list[str]:
     """Return the API warnings for the pod `template` of a workload, located at `path`."""
-    return _warn(f"{path}.", template.get("metadata", {}), template.get("spec", {}))
+    return _spec_warnings(f"{path}.", template.get("metadata", {}), template.get("spec", {}))
 
 
-def _warn(path: str, meta: Object, spec: Object) -> list[str]:
+def _spec_warnings(path: str, meta: Object, spec: Object) -> list[str]:
     at = f"{path}spec"
     found = [
         f"{at}.nodeSelector[{key}]: {_NODE_LABELS[key]}"
@@ -69,52 +69,54 @@ def _warn(path: str, meta: Object, spec: Object) -> list[str]:
         if key in _NODE_LABELS
     ]
     if "affinity" in spec:
-        found += _node_affinity(f"{at}.affinity.nodeAffinity", spec["affinity"])
+        found += _node_affinity_warnings(f"{at}.affinity.nodeAffinity", spec["affinity"])
     if "topologySpreadConstraints" in spec:
-        found += _spreads(f"{at}.topologySpreadConstraints", spec["topologySpreadConstraints"])
+        found += _topology_spread_warnings(
+            f"{at}.topologySpreadConstraints", spec["topologySpreadConstraints"]
+        )
     if "annotations" in meta:
-        found += _annotations(path, meta["annotations"], spec)
+        found += _annotation_warnings(path, meta["annotations"], spec)
     if "volumes" in spec:
-        found += _volumes(f"{at}.volumes", spec["volumes"])
+        found += _volume_warnings(f"{at}.volumes", spec["volumes"])
     for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
         if field in spec:
-            found += _repeated(f"{at}.{field}", spec[field], key)
-    found += _dropped(at, spec, "schedulingGroup", "GenericWorkload")
+            found += _duplicate_entry_warnings(f"{at}.{field}", spec[field], key)
+    found += _dropped_field_warnings(at, spec, "schedulingGroup", "GenericWorkload")
     if "overhead" in spec:
-        found += _fractions(f"{at}.overhead", spec["overhead"])
-    found += _of_containers(at, spec)
+        found += _fractional_byte_warnings(f"{at}.overhead", spec["overhead"])
+    found += _all_container_warnings(at, spec)
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         found.append(
             f"{at}.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and "
             "will be treated as 1"
         )
     if "affinity" in spec:
-        found += _pod_affinity(f"{at}.affinity", spec["affinity"])
+        found += _pod_affinity_warnings(f"{at}.affinity", spec["affinity"])
     return found
 
 
-def _dropped(path: str, struct: Object, field: str, gate: str) -> list[str]:
+def _dropped_field_warnings(path: str, struct: Object, field: str, gate: str) -> list[str]:
     """Warn that a field is dropped because its feature gate is off; Kubernetes does not warn."""
     return [f"{path}.{field}: dropped, the feature gate {gate} is off"] if field in struct else []
 
 
-def _of_containers(path: str, spec: Object) -> list[str]:
+def _all_container_warnings(path: str, spec: Object) -> list[str]:
     found: list[str] = []
     ports: list[tuple[str, Object]] = []
-    for where, container in _containers(path, spec):
-        found += _container(where, container)
+    for where, container in _containers_with_paths(path, spec):
+        found += _container_warnings(where, container)
         for index, port in enumerate(container.get("ports", ())):
             ports.append((f"{where}.ports[{index}]", port))
-    return found + _ports(ports) if len(ports) > 1 else found
+    return found + _port_warnings(ports) if len(ports) > 1 else found
 
 
-def _containers(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
+def _containers_with_paths(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
     for field in _LISTS:
         for index, container in enumerate(spec.get(field, ())):
             yield f"{path}.{field}[{index}]", container
 
 
-def _node_affinity(path: str, affinity: Object) -> list[str]:
+def _node_affinity_warnings(path: str, affinity: Object) -> list[str]:
     wishes = affinity.get("nodeAffinity", {})
     terms = {
         f"{path}.{_REQUIRED}.nodeSelectorTerms[{index}]": term
@@ -130,7 +132,7 @@ def _node_affinity(path: str, affinity: Object) -> list[str]:
     ]
 
 
-def _spreads(path: str, spreads: list[Object]) -> list[str]:
+def _topology_spread_warnings(path: str, spreads: list[Object]) -> list[str]:
     found: list[str] = []
     for index, spread in enumerate(spreads):
         key = spread.get("topologyKey", "")
@@ -141,12 +143,12 @@ def _spreads(path: str, spreads: list[Object]) -> list[str]:
     return found
 
 
-def _annotations(path: str, annotations: Object, spec: Object) -> list[str]:
+def _annotation_warnings(path: str, annotations: Object, spec: Object) -> list[str]:
     at, context = f"{path}metadata.annotations", spec.get("securityContext", {})
     found = [f"{at}[{key}]: {why}" for key, why in _ANNOTATIONS.items() if key in annotations]
     if SECCOMP in annotations and "seccompProfile" not in context:
         found.append(f"{at}[{SECCOMP}]: {_NO_SECCOMP}")
-    for _, container in _containers("", spec):
+    for _, container in _containers_with_paths("", spec):
         name, own = container.get("name", ""), container.get("securityContext", {})
         if f"{SECCOMP_OF}{name}" in annotations and "seccompProfile" not in own:
             found.append(f"{at}[{SECCOMP_OF}{name}]: {_NO_SECCOMP}")
@@ -156,7 +158,7 @@ def _annotations(path: str, annotations: Object, spec: Object) -> list[str]:
     return found
 
 
-def _volumes(path: str, volumes: list[Object]) -> list[str]:
+def _volume_warnings(path: str, volumes: list[Object]) -> list[str]:
     return [
         f"{path}[{index}].{'storageOS' if kind == 'storageos' else kind}: {why}"
         for index, volume in enumerate(volumes)
@@ -165,7 +167,7 @@ def _volumes(path: str, volumes: list[Object]) -> list[str]:
     ]
 
 
-def _repeated(path: str, entries: list[Object], key: str) -> list[str]:
+def _duplicate_entry_warnings(path: str, entries: list[Object], key: str) -> list[str]:
     found: list[str] = []
     seen: set[str] = set()
     for index, entry in enumerate(entries):
@@ -182,34 +184,36 @@ def _repeated(path: str, entries: list[Object], key: str) -> list[str]:
     return found
 
 
-def _fractions(path: str, resources: Object) -> list[str]:
+def _fractional_byte_warnings(path: str, resources: Object) -> list[str]:
     return [
         f'{path}[{name}]: fractional byte value "{resources[name]}" is invalid, must be an integer'
         for name in ("memory", "ephemeral-storage")
         if name in resources
         and str(resources[name])[-1:] in "mun"
-        and _milli(amount_of(resources[name])) % 1000
+        and _to_millis(quantity_value(resources[name])) % 1000
     ]
 
 
-def _milli(amount: Fraction) -> int:
+def _to_millis(amount: Fraction) -> int:
     return -(-amount.numerator * 1000 // amount.denominator)
 
 
-def _container(path: str, container: Object) -> list[str]:
+def _container_warnings(path: str, container: Object) -> list[str]:
     found: list[str] = []
     resources = container.get("resources")
     if resources:
         for part in ("limits", "requests"):
-            found += _fractions(f"{path}.resources.{part}", resources.get(part, {}))
+            found += _fractional_byte_warnings(f"{path}.resources.{part}", resources.get(part, {}))
     if lifecycle := container.get("lifecycle"):
-        found += _dropped(f"{path}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals")
+        found += _dropped_field_warnings(
+            f"{path}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals"
+        )
     env = container.get("env", ())
     if len(env) > 1:
         seen: set[str] = set()
         for index, variable in enumerate(env):
             name = variable.get("name", "")
-            if name in seen and _hides(variable, f"$({name})"):
+            if name in seen and _overrides_earlier_value(variable, f"$({name})"):
                 found.append(
                     f'{path}.env[{index}]: hides previous definition of "{name}", which may be '
                     "dropped when using apply"
@@ -218,13 +222,13 @@ def _container(path: str, container: Object) -> list[str]:
     return found
 
 
-def _hides(variable: Object, reference: str) -> bool:
+def _overrides_earlier_value(variable: Object, reference: str) -> bool:
     """Tell whether a repeated variable replaces the earlier value rather than extending it."""
     value = variable.get("value", "")
     return "valueFrom" in variable or value == reference or reference not in value
 
 
-def _ports(ports: list[tuple[str, Object]]) -> list[str]:
+def _port_warnings(ports: list[tuple[str, Object]]) -> list[str]:
     found: list[str] = []
     known: dict[tuple[int, str], list[tuple[str, Object]]] = {}
     for at, port in ports:
@@ -232,12 +236,12 @@ def _ports(ports: list[tuple[str, Object]]) -> list[str]:
         others = known.setdefault(key, [])
         # Only the first few are reported: a pod with more of the same port is a mistake anyway.
         for other_at, other in others[:8]:
-            found += _beside(at, port, other_at, other)
+            found += _port_conflict_warnings(at, port, other_at, other)
         others.append((at, port))
     return found
 
 
-def _beside(at: str, port: Object, other_at: str, other: Object) -> list[str]:
+def _port_conflict_warnings(at: str, port: Object, other_at: str, other: Object) -> list[str]:
     """Warn if two definitions of one container port are duplicate, overlapping or ambiguous."""
     ip, other_ip = port.get("hostIP", ""), other.get("hostIP", "")
     number, other_number = port.get("hostPort", 0), other.get("hostPort", 0)
@@ -252,7 +256,7 @@ def _beside(at: str, port: Object, other_at: str, other: Object) -> list[str]:
     return [f"{at}: {how} port definition with {other_at}"]
 
 
-def _pod_affinity(path: str, affinity: Object) -> list[str]:
+def _pod_affinity_warnings(path: str, affinity: Object) -> list[str]:
     found: list[str] = []
     for kind in ("podAffinity", "podAntiAffinity"):
         terms = affinity.get(kind, {})

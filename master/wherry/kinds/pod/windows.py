@@ -7,21 +7,21 @@ from typing import Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.table import SUBDOMAIN, Rules
+from wherry.kinds.rules.table import SUBDOMAIN, RuleTable
 
 _NET_BIOS: Final = r'[^\\/:*?"<>|.][^\\/:*?"<>|]{0,14}'
 _DNS_LABEL: Final = "[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?"
 _NOT_IN_USERS: Final = '"/\\:;|=,+*?<>@[]'
 
 
-def _credentials(path: str, text: str) -> list[Cause]:
+def _check_gmsa_credentials(path: str, text: str) -> list[Cause]:
     if 0 < len(text.encode()) <= 64 * 1024:
         return []
     why = "size must be under 64 KiB" if text else "cannot be an empty string"
     return [fields.invalid(path, text, f"gmsaCredentialSpec {why}")]
 
 
-def _faults_of_user(name: str) -> Iterator[str]:
+def _user_name_errors(name: str) -> Iterator[str]:
     """Yield the errors in a Windows `runAsUserName`: a user, optionally after a domain.
 
     Each error is the end of a sentence that begins with "runAsUserName".
@@ -48,18 +48,18 @@ def _faults_of_user(name: str) -> Iterator[str]:
             yield f"'s User cannot contain the following characters: {_NOT_IN_USERS}"
 
 
-def _user(path: str, name: str) -> list[Cause]:
-    return [fields.invalid(path, name, f"runAsUserName{why}") for why in _faults_of_user(name)]
+def _check_user_name(path: str, name: str) -> list[Cause]:
+    return [fields.invalid(path, name, f"runAsUserName{why}") for why in _user_name_errors(name)]
 
 
-WINDOWS_OPTIONS: Final = Rules(
+WINDOWS_OPTIONS: Final = RuleTable(
     ("gmsaCredentialSpecName", SUBDOMAIN),
-    ("gmsaCredentialSpec", _credentials),
-    ("runAsUserName", _user),
+    ("gmsaCredentialSpec", _check_gmsa_credentials),
+    ("runAsUserName", _check_user_name),
 )
 
 
-def _host_process(holder: Object) -> bool | None:
+def _get_host_process(holder: Object) -> bool | None:
     found: bool | None = (
         holder.get("securityContext", {}).get("windowsOptions", {}).get("hostProcess")
     )
@@ -70,9 +70,9 @@ def validate_host_process(
     path: str, spec: Object, containers: Iterable[tuple[str, Object]]
 ) -> list[Cause]:
     """Require Windows `hostProcess` for all containers or none, and with it `hostNetwork`."""
-    of_pod, wrong, chosen = _host_process(spec), [], set()
+    of_pod, wrong, chosen = _get_host_process(spec), [], set()
     for at, container in containers:
-        own = _host_process(container)
+        own = _get_host_process(container)
         if None not in (own, of_pod) and own != of_pod:
             detail = "pod hostProcess value must be identical if both are specified"
             where = f"{at}.securityContext.windowsOptions.hostProcess"

@@ -14,7 +14,7 @@ from wherry.kinds.rules.formats import (
     IP_TEXT,
     MAPPED_CIDR,
     MAPPED_IP,
-    is_mapped,
+    is_ipv4_mapped,
     parse_cidr,
     parse_ip,
 )
@@ -23,44 +23,44 @@ _ZEROS = re.compile(r"(?<![0-9a-fA-F:])0+(?=[0-9])")
 _ZEROS_OF_PREFIX = re.compile(r"(?<=/)0+(?=[0-9])")
 
 
-def strict_ip(text: str) -> Sequence[str]:
+def strict_ip_errors(text: str) -> Sequence[str]:
     """Return the errors in an IP address; leading zeros and IPv4-mapped IPv6 are refused."""
-    plain = _without_zeros(text)
+    plain = _strip_leading_zeros(text)
     if parse_ip(plain) is None:
         return (IP_TEXT,)
     if plain != text:
         return ("must not have leading 0s",)
-    return (MAPPED_IP,) if is_mapped(parse_ip(text)) else ()
+    return (MAPPED_IP,) if is_ipv4_mapped(parse_ip(text)) else ()
 
 
-def canonical_ip(text: str) -> Sequence[str]:
+def canonical_ip_errors(text: str) -> Sequence[str]:
     """Return the errors in an IP address that must be written in its canonical form."""
-    return strict_ip(text) or _canonical(text, str(parse_ip(text)))
+    return strict_ip_errors(text) or _canonical_form_errors(text, str(parse_ip(text)))
 
 
-def strict_cidr(text: str) -> Sequence[str]:
+def strict_cidr_errors(text: str) -> Sequence[str]:
     """Return the errors in a CIDR; leading zeros, IPv4-mapped IPv6 and host bits are refused."""
-    plain = _without_zeros(text)
+    plain = _strip_leading_zeros(text)
     network, address = parse_cidr(plain), parse_ip(plain.rpartition("/")[0])
     if network is None:
         return (CIDR_TEXT,)
     if plain != text:
         return ("must not have leading 0s in IP or prefix length",)
-    if is_mapped(address):
+    if is_ipv4_mapped(address):
         return (MAPPED_CIDR,)
     if address != network.network_address:
         return ("must not have bits set beyond the prefix length",)
     return ()
 
 
-def canonical_cidr(text: str) -> Sequence[str]:
+def canonical_cidr_errors(text: str) -> Sequence[str]:
     """Return the errors in a CIDR that must be written in its canonical form."""
-    return strict_cidr(text) or _canonical(text, str(parse_cidr(text)))
+    return strict_cidr_errors(text) or _canonical_form_errors(text, str(parse_cidr(text)))
 
 
-def _canonical(text: str, form: str) -> Sequence[str]:
+def _canonical_form_errors(text: str, form: str) -> Sequence[str]:
     return () if text == form else (f'must be in canonical form ("{form}")',)
 
 
-def _without_zeros(text: str) -> str:
+def _strip_leading_zeros(text: str) -> str:
     return (_ZEROS_OF_PREFIX if ":" in text else _ZEROS).sub("", text)

@@ -27,12 +27,12 @@ def validate_conditions(path: str, conditions: list[Object]) -> list[Cause]:
         if kind in seen:
             wrong.append(fields.duplicate(f"{at}.type", kind))
         seen.add(kind)
-        wrong += _condition(at, condition)
+        wrong += _check_condition(at, condition)
     return wrong
 
 
-def _condition(path: str, condition: Object) -> list[Cause]:
-    wrong = names.check(f"{path}.type", condition.get("type", ""), names.qualified_name)
+def _check_condition(path: str, condition: Object) -> list[Cause]:
+    wrong = names.check(f"{path}.type", condition.get("type", ""), names.qualified_name_errors)
     status, reason = condition.get("status", ""), condition.get("reason", "")
     if status not in _STATUSES:
         wrong.append(fields.unsupported(f"{path}.status", status, _STATUSES))

@@ -52,11 +52,11 @@ class Defaults:
             table.apply(obj.setdefault(field, {}))
         for field, table in self._within:
             if field in obj:
-                table.each(obj[field])
+                table.apply_to_each(obj[field])
         if self._then is not None:
             self._then(obj)
 
-    def each(self, found: Object | list[Object]) -> None:
+    def apply_to_each(self, found: Object | list[Object]) -> None:
         """Apply the defaults in place to `found`, a struct or a list of structs."""
         if type(found) is list:
             for one in found:
@@ -69,7 +69,7 @@ NOTHING = Defaults()
 """No defaults: for a struct that is only created if it is absent."""
 
 
-def drop_unused(new: Object, old: Object, *fields: str) -> None:
+def drop_unused_gated_fields(new: Object, old: Object, *fields: str) -> None:
     """Remove feature-gated `fields` from `new`, except those that the stored `old` has."""
     for field in fields:
         if field not in old:

@@ -41,7 +41,7 @@ _PERCENT_TEXT: Final = (
 )
 
 
-def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
+def check_not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
     """Refuse a negative value in each field of `obj` named in `names_`; absent fields pass."""
     return [
         fields.invalid(f"{path}.{name}", obj[name], NOT_NEGATIVE_TEXT)
@@ -50,7 +50,7 @@ def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
     ]
 
 
-def in_range(path: str, value: int, least: int, most: int) -> list[Cause]:
+def check_in_range(path: str, value: int, least: int, most: int) -> list[Cause]:
     """Return a field error unless `least <= value <= most`."""
     if least <= value <= most:
         return []
@@ -68,7 +68,7 @@ def check_token_lifetime(path: str, seconds: int) -> list[Cause]:
     return []
 
 
-def check_id(path: str, obj: Object, *names_: str) -> list[Cause]:
+def check_unix_id(path: str, obj: Object, *names_: str) -> list[Cause]:
     """Check that the user or group ids in the fields `names_` of `obj` are 0 to 2^31 - 1."""
     return [
         fields.invalid(f"{path}.{name}", obj[name], _ID_TEXT)
@@ -77,7 +77,9 @@ def check_id(path: str, obj: Object, *names_: str) -> list[Cause]:
     ]
 
 
-def choice(path: str, obj: Object, field: str, allowed: Collection[str]) -> list[Cause]:
+def check_required_enum(
+    path: str, obj: Object, field: str, allowed: Collection[str]
+) -> list[Cause]:
     """Check that the required `field` of `obj` has one of the `allowed` values."""
     value = obj.get(field, "")
     if value in allowed:
@@ -86,7 +88,9 @@ def choice(path: str, obj: Object, field: str, allowed: Collection[str]) -> list
     return [fields.unsupported(at, value, allowed) if value else fields.required(at)]
 
 
-def option(path: str, obj: Object, field: str, allowed: Collection[str]) -> list[Cause]:
+def check_optional_enum(
+    path: str, obj: Object, field: str, allowed: Collection[str]
+) -> list[Cause]:
     """Check that the optional `field` of `obj`, if set, has one of the `allowed` values."""
     value = obj.get(field)
     if value is None or value in allowed:
@@ -94,13 +98,13 @@ def option(path: str, obj: Object, field: str, allowed: Collection[str]) -> list
     return [fields.unsupported(f"{path}.{field}" if path else field, value, allowed)]
 
 
-def need(path: str, obj: Object, *names_: str) -> list[Cause]:
+def require_fields(path: str, obj: Object, *names_: str) -> list[Cause]:
     """Return a "Required value" error for each of `names_` that is absent or empty in `obj`."""
     dot = f"{path}." if path else ""
     return [fields.required(f"{dot}{name}") for name in names_ if not obj.get(name)]
 
 
-def unchanged(path: str, new: Object, old: Object, *names_: str) -> list[Cause]:
+def check_immutable(path: str, new: Object, old: Object, *names_: str) -> list[Cause]:
     """Refuse changes of the immutable fields `names_`; an empty value equals an absent one."""
     dot = f"{path}." if path else ""
     return [
@@ -135,7 +139,7 @@ def check_port_or_name(path: str, port: int | str) -> list[Cause]:
     """Check a port that may be given by number or by a container port's name."""
     if isinstance(port, int):
         return check_port(path, port)
-    return names.check(path, port, names.port_name)
+    return names.check(path, port, names.port_name_errors)
 
 
 def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
@@ -149,7 +153,7 @@ def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return None
 
 
-def is_mapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) -> bool:
+def is_ipv4_mapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) -> bool:
     """Tell whether `address` is IPv4-mapped IPv6, which could pass as either IP family."""
     return isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None
 
@@ -159,7 +163,7 @@ def check_ip(path: str, text: str) -> list[Cause]:
     address = parse_ip(text)
     if address is None:
         return [fields.invalid(path, text, IP_TEXT)]
-    return [fields.invalid(path, text, MAPPED_IP)] if is_mapped(address) else []
+    return [fields.invalid(path, text, MAPPED_IP)] if is_ipv4_mapped(address) else []
 
 
 def check_no_ip(path: str, host: str) -> list[Cause]:
@@ -174,7 +178,7 @@ def check_endpoint_ip(path: str, text: str) -> list[Cause]:
     if _USUAL_ENDPOINT.fullmatch(text):
         return []
     address = parse_ip(text)
-    if address is None or is_mapped(address):
+    if address is None or is_ipv4_mapped(address):
         return check_ip(path, text)
     reasons = [
         (address.is_unspecified, f"may not be unspecified ({text})"),
@@ -202,11 +206,13 @@ def check_cidr(path: str, text: str) -> list[Cause]:
     """Return a field error unless `text` is a CIDR that is not IPv4-mapped IPv6."""
     if parse_cidr(text) is None:
         return [fields.invalid(path, text, CIDR_TEXT)]
-    mapped = is_mapped(parse_ip(text.rpartition("/")[0]))
+    mapped = is_ipv4_mapped(parse_ip(text.rpartition("/")[0]))
     return [fields.invalid(path, text, MAPPED_CIDR)] if mapped else []
 
 
-def check_families(path: str, texts: Sequence[str], shown: Sequence[Any], what: str) -> list[Cause]:
+def check_dual_stack(
+    path: str, texts: Sequence[str], shown: Sequence[Any], what: str
+) -> list[Cause]:
     """Check that a dual-stack list of valid IPs or CIDRs has at most one for each IP family.
 
     Args:
@@ -229,7 +235,9 @@ def check_families(path: str, texts: Sequence[str], shown: Sequence[Any], what: 
     return wrong
 
 
-def quantities(path: str, resources: Mapping[str, Any], wrong: list[Cause]) -> dict[str, Fraction]:
+def parse_quantities(
+    path: str, resources: Mapping[str, Any], wrong: list[Cause]
+) -> dict[str, Fraction]:
     """Parse a map of resource quantities, and return the parsed amounts by name.
 
     An error is appended to `wrong` for each quantity that is negative or cannot be parsed.
@@ -246,7 +254,7 @@ def quantities(path: str, resources: Mapping[str, Any], wrong: list[Cause]) -> d
     return parsed
 
 
-def amount_of(text: Any) -> Fraction:
+def quantity_value(text: Any) -> Fraction:
     """Return a quantity's value, or 0 for an invalid one, which the schema has refused before."""
     try:
         return parse_quantity(str(text))
@@ -260,14 +268,14 @@ def check_domain_path(path: str, text: str) -> list[Cause]:
     if not domain or not slash or not rest:
         detail = 'must be a domain-prefixed path (such as "acme.io/foo")'
         return [fields.invalid(path, text, detail)]
-    wrong = names.check(path, domain, names.dns1123_subdomain)
+    wrong = names.check(path, domain, names.dns1123_subdomain_errors)
     if not _PATH.fullmatch(rest):
         detail = f"Invalid path (regex used for validation is '{_PATH.pattern}')"
         wrong.append(fields.invalid(path, rest, detail))
     return wrong
 
 
-def check_descending(path: str, text: str) -> list[Cause]:
+def check_descending_path(path: str, text: str) -> list[Cause]:
     """Check that a file path is relative and has no `..`."""
     wrong: list[Cause] = []
     if text.startswith("/"):
@@ -284,7 +292,7 @@ def check_no_backsteps(path: str, text: str) -> list[Cause]:
 
 def check_file_name(path: str, text: str) -> list[Cause]:
     """Check a file's path in a volume: relative, without `..`, and not beginning with `..`."""
-    wrong = check_descending(path, text)
+    wrong = check_descending_path(path, text)
     if text.startswith("..") and not text.startswith("../"):
         wrong.append(fields.invalid(path, text, "must not start with '..'"))
     return wrong

@@ -69,7 +69,7 @@ _FIXED = (
 _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 
-def _regex(message: str, pattern: str, *examples: str) -> str:
+def _regex_error_message(message: str, pattern: str, *examples: str) -> str:
     """Format the error message for a name that must match `pattern`, with `examples`.
 
     The text follows upstream's `RegexError`, including its two spaces before "or".
@@ -78,45 +78,45 @@ def _regex(message: str, pattern: str, *examples: str) -> str:
     return f"{message} (e.g. {shown}regex used for validation is '{pattern}')"
 
 
-_LABEL_TEXT = _regex(
+_LABEL_TEXT = _regex_error_message(
     "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and "
     "must start and end with an alphanumeric character",
     _LABEL,
     "my-name",
     "123-abc",
 )
-_LABEL_1035_TEXT = _regex(
+_LABEL_1035_TEXT = _regex_error_message(
     "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an "
     "alphabetic character, and end with an alphanumeric character",
     _LABEL_1035,
     "my-name",
     "abc-123",
 )
-_SUBDOMAIN_TEXT = _regex(
+_SUBDOMAIN_TEXT = _regex_error_message(
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or "
     "'.', and must start and end with an alphanumeric character",
     _SUBDOMAIN,
     "example.com",
 )
-_SEARCH_TEXT = _regex(
+_SEARCH_TEXT = _regex_error_message(
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or "
     "'.', and must start and end with an alphanumeric character",
     _SEARCH,
     "example.com",
 )
-_CONFIG_KEY_TEXT = _regex(
+_CONFIG_KEY_TEXT = _regex_error_message(
     "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
     _CONFIG_KEY,
     "key.name",
     "KEY_NAME",
     "key-name",
 )
-_HEADER_TEXT = _regex(
+_HEADER_TEXT = _regex_error_message(
     "a valid HTTP header must consist of alphanumeric characters or '-'",
     _HEADER,
     "X-Header-Name",
 )
-_WILDCARD_TEXT = _regex(
+_WILDCARD_TEXT = _regex_error_message(
     "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which "
     "must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric "
     "character",
@@ -125,63 +125,65 @@ _WILDCARD_TEXT = _regex(
 )
 
 
-def _remembered(rule: NameRule) -> NameRule:
+def _cached_rule(rule: NameRule) -> NameRule:
     known = lru_cache(maxsize=_REMEMBERED)(rule)
 
     @wraps(rule)
-    def ask(name: str) -> Sequence[str]:
+    def check_with_cache(name: str) -> Sequence[str]:
         return known(name) if len(name) < _SHORT else rule(name)
 
-    return ask
+    return check_with_cache
 
 
-def _verdict(name: str, most: int, pattern: re.Pattern[str], text: str) -> tuple[str, ...]:
+def _length_and_pattern_errors(
+    name: str, most: int, pattern: re.Pattern[str], text: str
+) -> tuple[str, ...]:
     too_long = (f"must be no more than {most} characters",) if len(name) > most else ()
     return too_long if pattern.fullmatch(name) else (*too_long, text)
 
 
-@_remembered
-def dns1123_label(name: str) -> Sequence[str]:
+@_cached_rule
+def dns1123_label_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not an RFC 1123 label (at most 63 of `a-z0-9-`).
 
     Names of containers, volumes and namespaces follow this rule.
     """
     only_dots = "." in name and _SUBDOMAIN_RE.fullmatch(name)
-    return _verdict(name, 63, _LABEL_RE, _DOTS_TEXT if only_dots else _LABEL_TEXT)
+    return _length_and_pattern_errors(name, 63, _LABEL_RE, _DOTS_TEXT if only_dots else _LABEL_TEXT)
 
 
-def dns1035_label(name: str) -> Sequence[str]:
+def dns1035_label_errors(name: str) -> Sequence[str]:
     """Check an RFC 1035 label, as for Service names: a DNS label that begins with a letter."""
-    return _verdict(name, 63, _LABEL_1035_RE, _LABEL_1035_TEXT)
+    return _length_and_pattern_errors(name, 63, _LABEL_1035_RE, _LABEL_1035_TEXT)
 
 
-@_remembered
-def dns1123_subdomain(name: str) -> Sequence[str]:
+@_cached_rule
+def dns1123_subdomain_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not an RFC 1123 subdomain, as most object names are.
 
     A subdomain is DNS labels joined by dots, with at most 253 characters.
     """
-    return _verdict(name, 253, _SUBDOMAIN_RE, _SUBDOMAIN_TEXT)
+    return _length_and_pattern_errors(name, 253, _SUBDOMAIN_RE, _SUBDOMAIN_TEXT)
 
 
-def masked(prefix: str) -> str:
+def mask_trailing_dash(prefix: str) -> str:
     """Mask the trailing dash of a `generateName` prefix, so that it can be checked as a name."""
     return f"{prefix[:-2]}a" if len(prefix) > 1 and prefix.endswith("-") else prefix
 
 
-def path_segment(name: str) -> Sequence[str]:
+def path_segment_errors(name: str) -> Sequence[str]:
     """Check a name that only has to be a valid URL path segment, as RBAC's names do."""
     wrong = [f"may not be '{name}'"] if name in (".", "..") else []
     return wrong + [f"may not contain '{c}'" for c in "/%" if c in name]
 
 
-def dns_search(name: str) -> Sequence[str]:
+def dns_search_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not a DNS search domain; underscores are allowed."""
-    return _verdict(name, 253, _SEARCH_RE, _SEARCH_TEXT)
+    return _length_and_pattern_errors(name, 253, _SEARCH_RE, _SEARCH_TEXT)
 
 
-@_remembered
-def qualified_name(name: str) -> Sequence[str]:
+@_cached_rule
+def qualified_name_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not a valid label or annotation key, `[prefix/]name`."""
     prefix, slash, last = name.rpartition("/")
     wrong: list[str] = []
@@ -193,7 +195,7 @@ def qualified_name(name: str) -> Sequence[str]:
         if not prefix:
             wrong.append("prefix part must be non-empty")
         else:
-            wrong += [f"prefix part {text}" for text in dns1123_subdomain(prefix)]
+            wrong += [f"prefix part {text}" for text in dns1123_subdomain_errors(prefix)]
     if not last:
         wrong.append("name part must be non-empty")
     elif len(last) > 63:
@@ -201,15 +203,15 @@ def qualified_name(name: str) -> Sequence[str]:
     return tuple(wrong) if _QUALIFIED_RE.fullmatch(last) else (*wrong, QUALIFIED_TEXT)
 
 
-@_remembered
-def label_value(value: str) -> Sequence[str]:
+@_cached_rule
+def label_value_errors(value: str) -> Sequence[str]:
     """Return the reasons why `value` is not a valid label value; empty if it is valid."""
-    return _verdict(value, 63, _LABEL_VALUE_RE, LABEL_VALUE_TEXT)
+    return _length_and_pattern_errors(value, 63, _LABEL_VALUE_RE, LABEL_VALUE_TEXT)
 
 
-def config_key(key: str) -> Sequence[str]:
+def config_key_errors(key: str) -> Sequence[str]:
     """Return the reasons why `key` is not a valid ConfigMap or Secret key (also a file name)."""
-    wrong = list(_verdict(key, 253, _CONFIG_KEY_RE, _CONFIG_KEY_TEXT))
+    wrong = list(_length_and_pattern_errors(key, 253, _CONFIG_KEY_RE, _CONFIG_KEY_TEXT))
     if key in (".", ".."):
         wrong.append(f"must not be '{key}'")
     elif key.startswith(".."):
@@ -217,24 +219,24 @@ def config_key(key: str) -> Sequence[str]:
     return wrong
 
 
-def env_name(name: str) -> Sequence[str]:
+def env_name_errors(name: str) -> Sequence[str]:
     """Return why `name` is not a valid environment variable name: printable ASCII except `=`."""
     if not name:
         return ("environment variable name must be non-empty",)
     return () if _ENV_RE.fullmatch(name) else (_ENV_TEXT,)
 
 
-def header_name(name: str) -> Sequence[str]:
+def header_name_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not a valid HTTP header name; empty if it is valid."""
     return () if _HEADER_RE.fullmatch(name) else (_HEADER_TEXT,)
 
 
-def wildcard_subdomain(name: str) -> Sequence[str]:
+def wildcard_subdomain_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not a wildcard DNS name such as `*.example.com`."""
-    return _verdict(name, 253, _WILDCARD_RE, _WILDCARD_TEXT)
+    return _length_and_pattern_errors(name, 253, _WILDCARD_RE, _WILDCARD_TEXT)
 
 
-def port_name(name: str) -> Sequence[str]:
+def port_name_errors(name: str) -> Sequence[str]:
     """Return the reasons why `name` is not a valid port name (an IANA service name)."""
     wrong = ["must be no more than 15 characters"] if len(name) > 15 else []
     if not _PORT_NAME_RE.fullmatch(name):
@@ -248,10 +250,10 @@ def port_name(name: str) -> Sequence[str]:
     return wrong
 
 
-def warn_of_host_name(obj: Mapping[str, Any]) -> list[str]:
+def host_name_warnings(obj: Mapping[str, Any]) -> list[str]:
     """Warn of a workload's name that is no DNS label, since its pods' host names begin with it."""
     name = obj["metadata"].get("name", "")
-    reasons = dns1123_label(name) if name else ()
+    reasons = dns1123_label_errors(name) if name else ()
     if not reasons:
         return []
     return [f"{_HOST_NAME_TEXT}: [{' '.join(reasons)}]"]
@@ -267,8 +269,8 @@ def check_labels(path: str, labels: Mapping[str, str]) -> list[Cause]:
     """Check keys and values of labels."""
     wrong: list[Cause] = []
     for key, value in labels.items():
-        wrong += check(path, key, qualified_name)
-        wrong += check(path, value, label_value)
+        wrong += check(path, key, qualified_name_errors)
+        wrong += check(path, value, label_value_errors)
     return wrong
 
 
@@ -277,7 +279,7 @@ def check_annotations(path: str, annotations: Mapping[str, str]) -> list[Cause]:
     wrong: list[Cause] = []
     size = 0
     for key, value in annotations.items():
-        wrong += [fields.invalid(path, key, text) for text in qualified_name(key.lower())]
+        wrong += [fields.invalid(path, key, text) for text in qualified_name_errors(key.lower())]
         size += len(key.encode()) + len(value.encode())
     if size > MAX_ANNOTATIONS:
         wrong.append(fields.too_long(path, MAX_ANNOTATIONS))
@@ -294,26 +296,26 @@ def validate_metadata(
     wrong: list[Cause] = []
     generate = meta.get("generateName")
     if generate:
-        reasons = name_rule(masked(generate))
+        reasons = name_rule(mask_trailing_dash(generate))
         wrong += [fields.invalid("metadata.generateName", generate, why) for why in reasons]
     if not meta.get("name"):
         wrong.append(fields.required("metadata.name", "name or generateName is required"))
     else:
         wrong += check("metadata.name", meta["name"], name_rule)
     if namespaced and meta.get("namespace"):
-        wrong += check("metadata.namespace", meta["namespace"], dns1123_label)
+        wrong += check("metadata.namespace", meta["namespace"], dns1123_label_errors)
     if labels := meta.get("labels"):
         wrong += check_labels("metadata.labels", labels)
     if annotations := meta.get("annotations"):
         wrong += check_annotations("metadata.annotations", annotations)
     if owners := meta.get("ownerReferences"):
-        wrong += _owners(owners)
+        wrong += _check_owner_references(owners)
     if finalizers := meta.get("finalizers"):
-        wrong += _finalizers(finalizers, any_name=any_finalizer)
+        wrong += _check_finalizers(finalizers, any_name=any_finalizer)
     return wrong
 
 
-def _owners(owners: list[dict[str, Any]]) -> list[Cause]:
+def _check_owner_references(owners: list[dict[str, Any]]) -> list[Cause]:
     """Check `ownerReferences`; as in Kubernetes, error paths have no index."""
     path = "metadata.ownerReferences"
     wrong: list[Cause] = []
@@ -344,11 +346,11 @@ def _owners(owners: list[dict[str, Any]]) -> list[Cause]:
     return wrong
 
 
-def _finalizers(finalizers: list[str], *, any_name: bool) -> list[Cause]:
+def _check_finalizers(finalizers: list[str], *, any_name: bool) -> list[Cause]:
     path = "metadata.finalizers"
     wrong: list[Cause] = []
     for finalizer in finalizers:
-        wrong += check(path, finalizer, qualified_name)
+        wrong += check(path, finalizer, qualified_name_errors)
     if {"orphan", "foregroundDeletion"} <= set(finalizers):
         detail = "finalizer orphan and foregroundDeletion cannot be both set"
         wrong.append(fields.invalid(path, finalizers, detail))
@@ -367,7 +369,7 @@ def check_standard_finalizer(path: str, finalizer: str) -> list[Cause]:
 
 def check_finalizer(path: str, finalizer: str) -> list[Cause]:
     """Check a finalizer's name: it must be qualified, or one of Kubernetes' own."""
-    return check(path, finalizer, qualified_name) + check_standard_finalizer(path, finalizer)
+    return check(path, finalizer, qualified_name_errors) + check_standard_finalizer(path, finalizer)
 
 
 def validate_metadata_update(new: dict[str, Any], old: dict[str, Any]) -> list[Cause]:

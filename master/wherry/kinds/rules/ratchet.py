@@ -61,7 +61,7 @@ _LATER: Final = re.compile("|".join(_PATTERNS))
 """Matches the errors, as `field: message`, of rules that were added after release 8e0634af."""
 
 
-def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
+def drop_ratcheted_errors(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
     """Return an update's field errors `causes` without those that the stored object has too.
 
     `of_old` are the checks of the stored object. Only errors of ratcheted rules are dropped.
@@ -69,8 +69,12 @@ def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[C
     # After `MAX_CAUSES` causes the checks have ended, and the rest of the object was not looked at.
     if len(causes) >= fields.MAX_CAUSES or not any(map(_is_ratcheted, causes)):
         return causes
-    stored = {_unordered(cause) for cause in fields.collect(*of_old) if _is_ratcheted(cause)}
-    return [cause for cause in causes if _unordered(cause) not in stored]
+    stored = {
+        _key_without_indexes(cause)
+        for cause in fields.collect_errors(*of_old)
+        if _is_ratcheted(cause)
+    }
+    return [cause for cause in causes if _key_without_indexes(cause) not in stored]
 
 
 def _is_ratcheted(cause: Cause) -> bool:
@@ -83,5 +87,5 @@ def _is_ratcheted(cause: Cause) -> bool:
     )
 
 
-def _unordered(cause: Cause) -> tuple[str, str]:
+def _key_without_indexes(cause: Cause) -> tuple[str, str]:
     return _INDEX.sub("[]", cause.field), cause.message

@@ -10,11 +10,11 @@ def validate_label_selector(path: str, selector: Object) -> list[Cause]:
     """Return the errors in a label selector's `matchLabels` and `matchExpressions`."""
     wrong = names.check_labels(f"{path}.matchLabels", selector.get("matchLabels", {}))
     for index, requirement in enumerate(selector.get("matchExpressions", ())):
-        wrong += _requirement(f"{path}.matchExpressions[{index}]", requirement)
+        wrong += _check_requirement(f"{path}.matchExpressions[{index}]", requirement)
     return wrong
 
 
-def _requirement(path: str, requirement: Object) -> list[Cause]:
+def _check_requirement(path: str, requirement: Object) -> list[Cause]:
     operator, values = requirement.get("operator", ""), requirement.get("values", [])
     wrong: list[Cause] = []
     if operator in ("In", "NotIn"):
@@ -27,9 +27,9 @@ def _requirement(path: str, requirement: Object) -> list[Cause]:
             wrong.append(fields.forbidden(f"{path}.values", detail))
     else:
         wrong.append(fields.invalid(f"{path}.operator", operator, "not a valid selector operator"))
-    wrong += names.check(f"{path}.key", requirement.get("key", ""), names.qualified_name)
+    wrong += names.check(f"{path}.key", requirement.get("key", ""), names.qualified_name_errors)
     for index, value in enumerate(values):
-        wrong += names.check(f"{path}.values[{index}]", value, names.label_value)
+        wrong += names.check(f"{path}.values[{index}]", value, names.label_value_errors)
     return wrong
 
 

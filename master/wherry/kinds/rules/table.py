@@ -20,7 +20,7 @@ entry. In a table that checks a list, paths begin with `[]`.
     UNIQUE           a value that an earlier entry of the list has is refused
 
 Nearly every object is good, and a path takes longer to write than most fields to check. So the
-checks below (`Test`) tell whether a value passes before anybody writes its path.
+checks below (`FieldTest`) tell whether a value passes before anybody writes its path.
 """
 
 from collections.abc import Callable, Sequence
@@ -37,7 +37,7 @@ _Seen = set[tuple[str, Any]]
 """The fields and values of earlier list entries, by which `Unique` finds duplicates."""
 
 
-class Test:
+class FieldTest:
     """A validation check in two parts: the fast predicate `passes`, and `refuse` for the errors."""
 
     def __init__(self, passes: Callable[[Any], Any], refuse: Check) -> None:
@@ -48,16 +48,16 @@ class Test:
         return [] if self.passes(value) else self._refuse(path, value)
 
 
-class Required(Test):
+class Required(FieldTest):
     """Requires a field to be set and, unless `may_be_empty`, not empty."""
 
     def __init__(self, detail: str = "", *, may_be_empty: bool = False) -> None:
         super().__init__(
-            _is_there if may_be_empty else bool, lambda path, _: [fields.required(path, detail)]
+            _is_present if may_be_empty else bool, lambda path, _: [fields.required(path, detail)]
         )
 
 
-class Few(Test):
+class MaxItems(FieldTest):
     """Refuses a list with more than `most` entries."""
 
     def __init__(self, most: int) -> None:
@@ -67,7 +67,7 @@ class Few(Test):
         )
 
 
-class Zero:
+class AbsentAsZero:
     """Marks a validation rule that checks an absent field as if it had the zero `value`."""
 
     def __init__(self, value: Any) -> None:
@@ -88,25 +88,25 @@ class _Absent:
 _ABSENT: Final = _Absent()
 
 
-def _is_there(value: Any) -> bool:
+def _is_present(value: Any) -> bool:
     return value is not _ABSENT
 
 
-TEXT: Final = Zero("")
-NUMBER: Final = Zero(0)
-LIST: Final = Zero([])
-STRUCT: Final = Zero({})
+TEXT: Final = AbsentAsZero("")
+NUMBER: Final = AbsentAsZero(0)
+LIST: Final = AbsentAsZero([])
+STRUCT: Final = AbsentAsZero({})
 REQUIRED: Final = Required()
 PRESENT: Final = Required(may_be_empty=True)
 UNIQUE: Final = Unique()
-Part = Zero | Unique | Check
+Part = AbsentAsZero | Unique | Check
 Row = tuple[str, *tuple[Part, ...]]
 _Split = tuple[Sequence[str], Sequence[Part]]
 _Step = Callable[[str, Any, list[Cause], _Seen], None]
 """A compiled check of one struct; its first argument is the prefix of the fields' paths."""
 
 
-class Rules:
+class RuleTable:
     """A table of validation rules, compiled into a check of one API struct.
 
     Each row is a field path followed by that field's checks.
@@ -114,8 +114,8 @@ class Rules:
 
     def __init__(self, *rows: Row) -> None:
         split = [(path.split("."), parts) for path, *parts in rows]
-        self._steps = _compile(split)
-        self._names = _names(split)
+        self._steps = _compile_rows(split)
+        self._names = _checked_field_names(split)
 
     def __call__(self, path: str, struct: Any) -> list[Cause]:
         """Return the field errors of `struct`, located at `path` ("" for the whole object)."""
@@ -129,7 +129,7 @@ class Rules:
         return wrong
 
 
-def _names(rows: Sequence[_Split]) -> frozenset[str]:
+def _checked_field_names(rows: Sequence[_Split]) -> frozenset[str]:
     """Return the fields that `rows` check; a struct that has none of them needs no checking.
 
     The result is empty if the rules must always run, as when a field is required.
@@ -137,64 +137,68 @@ def _names(rows: Sequence[_Split]) -> frozenset[str]:
     names_: set[str] = set()
     for (head, *below), parts in rows:
         name = head.removesuffix("?").removesuffix("[]")
-        if not name or (not below and any(isinstance(part, Zero | Required) for part in parts)):
+        if not name or (
+            not below and any(isinstance(part, AbsentAsZero | Required) for part in parts)
+        ):
             return frozenset()
         names_.add(name)
     return frozenset(names_)
 
 
-def _compile(rows: Sequence[_Split]) -> list[_Step]:
+def _compile_rows(rows: Sequence[_Split]) -> list[_Step]:
     steps: list[_Step] = []
-    for head, alike in groupby(rows, _begins):
+    for head, alike in groupby(rows, _row_group_key):
         if head == _FIELDS:
-            steps.append(_fields([_Field(path[0], parts) for path, parts in alike]))
+            steps.append(_fields_step([_FieldRule(path[0], parts) for path, parts in alike]))
             continue
         rest = [(path[1:], parts) for path, parts in alike]
         if not head:
-            steps += [_whole(_in_turn(parts)) for _, parts in rest]
+            steps += [_whole_struct_step(_sequential_step(parts)) for _, parts in rest]
         elif head.endswith("[]"):
-            steps.append(_entries(head[:-2], rest))
+            steps.append(_list_entries_step(head[:-2], rest))
         else:
-            steps.append(_struct(head, _compile(rest)))
+            steps.append(_nested_struct_step(head, _compile_rows(rest)))
     return steps
 
 
 _FIELDS: Final = "."
 
 
-def _begins(row: _Split) -> str:
+def _row_group_key(row: _Split) -> str:
     """Return the key by which consecutive rows of rules are grouped into one step."""
     head, *below = row[0]
     return head if below or not head or head.endswith("[]") else _FIELDS
 
 
-class _Field:
+class _FieldRule:
     """One compiled validation rule: a field's name, a fast test, and the checks for errors."""
 
     def __init__(self, name: str, parts: Sequence[Part]) -> None:
-        checks = [part for part in parts if not isinstance(part, Zero)]
-        tests = [part.passes for part in checks if isinstance(part, Test)]
+        checks = [part for part in parts if not isinstance(part, AbsentAsZero)]
+        tests = [part.passes for part in checks if isinstance(part, FieldTest)]
         has_to_be = any(isinstance(part, Required) for part in checks)
         self.name = name.removesuffix("?")
         self.absent = _ABSENT if has_to_be else None
-        self.absent = next((part.value for part in parts if isinstance(part, Zero)), self.absent)
-        self.passes = _all(tests) if len(tests) == len(checks) else None
+        self.absent = next(
+            (part.value for part in parts if isinstance(part, AbsentAsZero)), self.absent
+        )
+        self.passes = _all_predicates(tests) if len(tests) == len(checks) else None
         if name.endswith("?"):
             passes = self.passes
             self.passes = (lambda value: not value or passes(value)) if passes else not_
-        self.refuse = _in_turn(checks)
+        self.refuse = _sequential_step(checks)
 
 
-def _all(tests: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any]:
+def _all_predicates(tests: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any]:
     """Combine validation predicates into one that passes if all of them pass."""
     first, *others = tests
     if not others:
         return first
-    rest = _all(others)
+    rest = _all_predicates(others)
     return lambda value: first(value) and rest(value)
 
 
-def _fields(rows: Sequence[_Field]) -> _Step:
+def _fields_step(rows: Sequence[_FieldRule]) -> _Step:
     table = [(row.name, row.absent, row.passes, row.refuse) for row in rows]
 
     def check(at: str, struct: Any, wrong: list[Cause], seen: _Seen) -> None:
@@ -208,14 +212,14 @@ def _fields(rows: Sequence[_Field]) -> _Step:
     return check
 
 
-def _whole(refuse: _Step) -> _Step:
+def _whole_struct_step(refuse: _Step) -> _Step:
     return lambda at, struct, wrong, seen: refuse(at[:-1], struct, wrong, seen)
 
 
-def _in_turn(parts: Sequence[Part]) -> _Step:
-    checks = [part for part in parts if not isinstance(part, Zero)]
+def _sequential_step(parts: Sequence[Part]) -> _Step:
+    checks = [part for part in parts if not isinstance(part, AbsentAsZero)]
     if len(checks) == 1 and not isinstance(checks[0], Unique):
-        return _alone(checks[0])
+        return _single_check_step(checks[0])
 
     def check(path: str, value: Any, wrong: list[Cause], seen: _Seen) -> None:
         for part in checks:
@@ -226,13 +230,13 @@ def _in_turn(parts: Sequence[Part]) -> _Step:
                 seen.add(key)
             elif causes := part(path, value):
                 wrong += causes
-                if isinstance(part, Required | Few):
+                if isinstance(part, Required | MaxItems):
                     return
 
     return check
 
 
-def _alone(only: Check) -> _Step:
+def _single_check_step(only: Check) -> _Step:
     def check(path: str, value: Any, wrong: list[Cause], _: _Seen) -> None:
         if causes := only(path, value):
             wrong += causes
@@ -240,7 +244,7 @@ def _alone(only: Check) -> _Step:
     return check
 
 
-def _struct(name: str, steps: Sequence[_Step]) -> _Step:
+def _nested_struct_step(name: str, steps: Sequence[_Step]) -> _Step:
     def check(at: str, struct: Any, wrong: list[Cause], seen: _Seen) -> None:
         inner = struct.get(name)
         if inner is not None:
@@ -251,8 +255,8 @@ def _struct(name: str, steps: Sequence[_Step]) -> _Step:
     return check
 
 
-def _entries(name: str, rows: Sequence[_Split]) -> _Step:
-    steps = _compile([(path or [""], parts) for path, parts in rows])
+def _list_entries_step(name: str, rows: Sequence[_Split]) -> _Step:
+    steps = _compile_rows([(path or [""], parts) for path, parts in rows])
 
     def check(at: str, struct: Any, wrong: list[Cause], _: _Seen) -> None:
         entries = struct.get(name) if name else struct
@@ -268,7 +272,7 @@ def _entries(name: str, rows: Sequence[_Split]) -> _Step:
     return check
 
 
-def under(path: str, *rows: Row) -> Sequence[Row]:
+def prefix_rows(path: str, *rows: Row) -> Sequence[Row]:
     """Prefix the field paths of rows with `path`, for use in the rules of the parent struct."""
     return [(f"{path}.{field}" if field else path, *parts) for field, *parts in rows]
 
@@ -276,52 +280,52 @@ def under(path: str, *rows: Row) -> Sequence[Row]:
 # -- checks with an argument ------------------------------------------------------------------
 
 
-def name(rule: names.NameRule) -> Test:
-    """Return a test that checks a string with a name rule such as `names.dns1123_label`."""
-    return Test(lambda text: not rule(text), lambda path, text: names.check(path, text, rule))
+def name_rule_test(rule: names.NameRule) -> FieldTest:
+    """Return a test that checks a string with a name rule such as `names.dns1123_label_errors`."""
+    return FieldTest(lambda text: not rule(text), lambda path, text: names.check(path, text, rule))
 
 
-def one_of(*allowed: str) -> Test:
+def one_of(*allowed: str) -> FieldTest:
     """Return a field check that accepts only the `allowed` values."""
-    return Test(
+    return FieldTest(
         frozenset(allowed).__contains__,
         lambda path, value: [fields.unsupported(path, value, allowed)],
     )
 
 
-def _refusing(passes: Callable[[Any], bool], detail: str) -> Test:
-    return Test(passes, lambda path, value: [fields.invalid(path, value, detail)])
+def _predicate_test(passes: Callable[[Any], bool], detail: str) -> FieldTest:
+    return FieldTest(passes, lambda path, value: [fields.invalid(path, value, detail)])
 
 
-def at_least(least: int, detail: str) -> Test:
+def at_least(least: int, detail: str) -> FieldTest:
     """Return a field check that refuses numbers below `least` with the message `detail`."""
-    return _refusing(lambda value: value >= least, detail)
+    return _predicate_test(lambda value: value >= least, detail)
 
 
-def at_most(most: int, detail: str) -> Test:
+def at_most(most: int, detail: str) -> FieldTest:
     """Return a field check that refuses numbers above `most` with the message `detail`."""
-    return _refusing(lambda value: value <= most, detail)
+    return _predicate_test(lambda value: value <= most, detail)
 
 
-def short(most: int) -> Test:
+def max_length(most: int) -> FieldTest:
     """Return a field check that refuses strings of more than `most` characters."""
-    return Test(lambda text: len(text) <= most, lambda path, _: [fields.too_long(path, most)])
+    return FieldTest(lambda text: len(text) <= most, lambda path, _: [fields.too_long(path, most)])
 
 
-def alone(what: str) -> Test:
+def wildcard_alone(what: str) -> FieldTest:
     """Return a test that refuses a list in which `*` stands beside other values."""
     detail = f"if '*' is present, must not specify other {what}"
-    return _refusing(lambda values: "*" not in values or len(values) == 1, detail)
+    return _predicate_test(lambda values: "*" not in values or len(values) == 1, detail)
 
 
-def said(detail: str = "") -> Test:
+def not_blank(detail: str = "") -> FieldTest:
     """Return a validation test that reports a blank string as a missing required value."""
-    return Test(str.strip, lambda path, _: [fields.required(path, detail)])
+    return FieldTest(str.strip, lambda path, _: [fields.required(path, detail)])
 
 
-LABEL: Final = name(names.dns1123_label)
-LABEL_1035: Final = name(names.dns1035_label)
-SUBDOMAIN: Final = name(names.dns1123_subdomain)
-QUALIFIED: Final = name(names.qualified_name)
-SEGMENT: Final = name(names.path_segment)
+LABEL: Final = name_rule_test(names.dns1123_label_errors)
+LABEL_1035: Final = name_rule_test(names.dns1035_label_errors)
+SUBDOMAIN: Final = name_rule_test(names.dns1123_subdomain_errors)
+QUALIFIED: Final = name_rule_test(names.qualified_name_errors)
+SEGMENT: Final = name_rule_test(names.path_segment_errors)
 NOT_NEGATIVE: Final = at_least(0, NOT_NEGATIVE_TEXT)

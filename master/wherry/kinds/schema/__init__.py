@@ -13,14 +13,14 @@ client's list of pods fail, because it cannot decode the answer.
 
 from wherry.kinds.schema.check import Refuse, Schema, kubernetes_schema
 from wherry.kinds.schema.definitions import GVK, Definitions, gvk_of
-from wherry.kinds.schema.problem import Problem
+from wherry.kinds.schema.problem import TypeProblem
 
 __all__ = [
     "GVK",
     "Definitions",
-    "Problem",
     "Refuse",
     "Schema",
+    "TypeProblem",
     "gvk_of",
     "kubernetes_schema",
 ]

@@ -31,13 +31,13 @@ from wherry.kinds.schema.definitions import (
 from wherry.kinds.schema.problem import (
     MapKey,
     Path,
-    Problem,
-    Report,
+    TypeCheckReport,
+    TypeProblem,
     format_path,
     go_type_of,
-    mismatch,
+    report_type_mismatch,
 )
-from wherry.kinds.schema.zeros import ZeroTable, get_zeros
+from wherry.kinds.schema.zeros import ZeroTable, get_zero_table
 
 _MAX_UNKNOWN = 100
 _SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
@@ -49,117 +49,138 @@ _RESOURCE_LIST = f"{_CORE}ResourceList"
 """Go's name for each map of quantities in the core group; OpenAPI has no definition for it."""
 
 
-Check = Callable[[Any, Path, Report], Any]
-Refuse = Callable[[Kind | GVK, Problem], StatusError]
+Check = Callable[[Any, Path, TypeCheckReport], Any]
+Refuse = Callable[[Kind | GVK, TypeProblem], StatusError]
 Entry = tuple[type | None, Check]
 
 
-class Compiler:
+class TypeCheckCompiler:
     """Compiles OpenAPI definitions into type checks, each once and at its first use."""
 
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None) -> None:
         self._definitions = definitions
         self._zeros = zeros or ZeroTable()
-        self._amount = _quantity if zeros is None else _rounded_quantity
+        self._amount = _check_quantity if zeros is None else _check_rounded_quantity
         self._structs: dict[tuple[str, str], Check] = {}
 
-    def named(self, name: str, owner: str = "") -> Check:
+    def check_for_definition(self, name: str, owner: str = "") -> Check:
         """Return the type check for the OpenAPI definition `name`.
 
         Error messages name `owner`, the Go struct that has a field of this type.
         """
         known = self._structs.get((name, owner))
         if known is None:
-            known = self._structs[name, owner] = self._compile_named(name, owner)
+            known = self._structs[name, owner] = self._compile_definition(name, owner)
         return known
 
-    def _compile_named(self, name: str, owner: str) -> Check:
+    def _compile_definition(self, name: str, owner: str) -> Check:
         definition = self._definitions.types.get(name, {})
         if name == QUANTITY:
-            return _quantity
+            return _check_quantity
         if name == _RESOURCE_LIST:
-            return _map((None, self._amount), "0", _leaf(owner, "v1.ResourceList"))
+            return _compile_map(
+                (None, self._amount), "0", _mismatch_check(owner, "v1.ResourceList")
+            )
         if name == INT_OR_STRING:
-            return _int_or_string(owner)
+            return _int_or_string_check(owner)
         if name in (TIME, MICRO_TIME):
-            return _formatted(scalar.time if name == TIME else scalar.micro_time, owner, "string")
+            return _formatted_string_check(
+                scalar.normalize_time if name == TIME else scalar.normalize_micro_time,
+                owner,
+                "string",
+            )
         if name in _SCHEMA_OR:
-            return _schema_or(_SCHEMA_OR[name], self.named(JSON_SCHEMA, owner))
+            return _compile_schema_union(
+                _SCHEMA_OR[name], self.check_for_definition(JSON_SCHEMA, owner)
+            )
         if "properties" in definition or name == _EMPTY_STRUCT:
-            properties, zeros = definition.get("properties", {}), self._zeros.of(name)
+            properties, zeros = definition.get("properties", {}), self._zeros.for_type(name)
             written = [
-                (key, _zero(properties[key], self._definitions))
+                (key, _go_zero_value(properties[key], self._definitions))
                 for key in zeros.written
                 if properties[key].get("type") not in ("array", "object")
             ]
             if name.startswith(_CORE):
                 properties = {key: _as_resource_list(each) for key, each in properties.items()}
-            wrong = _leaf(owner, go_type_of({"$ref": name}))
-            return _struct(self, name.rpartition(".")[2], properties, zeros.omitted, written, wrong)
+            wrong = _mismatch_check(owner, go_type_of({"$ref": name}))
+            return _compile_struct(
+                self, name.rpartition(".")[2], properties, zeros.omitted, written, wrong
+            )
         is_object = definition.get("type") == "object" and name != RAW_EXTENSION
-        return _object if is_object else _anything
+        return _check_object if is_object else _accept_anything
 
-    def entry(self, schema: dict[str, Any], owner: str) -> Entry:
+    def compile_field(self, schema: dict[str, Any], owner: str) -> Entry:
         """Compile a field's OpenAPI `schema` into (Python type that needs no check, check).
 
         `owner` is the Go struct that has the field, for error messages.
         """
         if "$ref" in schema:
-            return None, self.named(schema["$ref"], owner)
+            return None, self.check_for_definition(schema["$ref"], owner)
         kind = schema.get("type")
         if kind == "array":
-            return None, self._list(schema["items"], owner)
+            return None, self._compile_list(schema["items"], owner)
         if kind == "object" and "additionalProperties" in schema:
             values = schema["additionalProperties"]
-            zero, wrong = _zero(values, self._definitions), _leaf(owner, go_type_of(schema))
-            return None, _map(self.entry(values, owner), zero, wrong)
-        return _scalar(kind, schema.get("format", ""), owner)
+            zero, wrong = (
+                _go_zero_value(values, self._definitions),
+                _mismatch_check(owner, go_type_of(schema)),
+            )
+            return None, _compile_map(self.compile_field(values, owner), zero, wrong)
+        return _compile_scalar(kind, schema.get("format", ""), owner)
 
-    def _list(self, items: dict[str, Any], owner: str) -> Check:
-        accepted, check = self.entry(items, owner)
+    def _compile_list(self, items: dict[str, Any], owner: str) -> Check:
+        accepted, check = self.compile_field(items, owner)
         go_type = f"[]{go_type_of(items)}"
-        zero = _zero(items, self._definitions)
+        zero = _go_zero_value(items, self._definitions)
 
-        def check_list(value: Any, path: Path, report: Report) -> Any:
+        def check_list(value: Any, path: Path, report: TypeCheckReport) -> Any:
             if type(value) is not list:
-                mismatch(report, value, path, owner, go_type)
+                report_type_mismatch(report, value, path, owner, go_type)
                 return value
             return [
                 item
                 if type(item) is accepted
-                else (_null(zero, check) if item is None else check(item, (path, index), report))
+                else (
+                    _null_replacement(zero, check)
+                    if item is None
+                    else check(item, (path, index), report)
+                )
                 for index, item in enumerate(value)
             ]
 
         return check_list
 
 
-def _map(values: Entry, zero: Any, wrong: Check) -> Check:
+def _compile_map(values: Entry, zero: Any, wrong: Check) -> Check:
     accepted, check = values
 
-    def check_map(value: Any, path: Path, report: Report) -> Any:
+    def check_map(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not dict:
             return wrong(value, path, report)
         return {
             key: item
             if type(item) is accepted
-            else (_null(zero, check) if item is None else check(item, (path, MapKey(key)), report))
+            else (
+                _null_replacement(zero, check)
+                if item is None
+                else check(item, (path, MapKey(key)), report)
+            )
             for key, item in value.items()
         }
 
     return check_map
 
 
-def _null(zero: Any, check: Check) -> Any:
+def _null_replacement(zero: Any, check: Check) -> Any:
     """Return the Go zero value that replaces a JSON null.
 
     For a struct it is a new dict, with the fields that Go always writes.
     """
-    return check(zero, None, Report()) if type(zero) is dict else zero
+    return check(zero, None, TypeCheckReport()) if type(zero) is dict else zero
 
 
-def _struct(  # every value of every write passes here: no calls to spare
-    compiler: Compiler,
+def _compile_struct(  # every value of every write passes here: no calls to spare
+    compiler: TypeCheckCompiler,
     owner: str,
     properties: dict[str, Any],
     omitted: frozenset[str],
@@ -168,22 +189,22 @@ def _struct(  # every value of every write passes here: no calls to spare
 ) -> Check:
     fields: dict[str, Entry] = {}
 
-    def entry(name: str) -> Entry:
+    def compile_struct_field(name: str) -> Entry:
         """Compile and cache the type check of the struct's field `name`.
 
         Fields are compiled at their first use, because most kinds use only a tenth of their types.
         """
-        found = fields[name] = compiler.entry(properties[name], owner)
+        found = fields[name] = compiler.compile_field(properties[name], owner)
         return found
 
     known = fields.get
 
-    def check_struct(value: Any, path: Path, report: Report) -> Any:
+    def check_struct(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not dict:
             return wrong(value, path, report)
         out = {}
         for key, item in value.items():
-            found = known(key) or (entry(key) if key in properties else None)
+            found = known(key) or (compile_struct_field(key) if key in properties else None)
             if found is None:
                 report.unknown.append(format_path((path, key)))
             elif type(item) is found[0]:
@@ -195,93 +216,95 @@ def _struct(  # every value of every write passes here: no calls to spare
                     out[key] = checked
         for key, zero in written:
             if key not in out:
-                out[key] = _null(zero, (known(key) or entry(key))[1])
+                out[key] = _null_replacement(zero, (known(key) or compile_struct_field(key))[1])
         return out
 
     return check_struct
 
 
-def _schema_or(other: type, schema: Check) -> Check:
+def _compile_schema_union(other: type, schema: Check) -> Check:
     """Return a check for a field that holds a schema, or else a list or a boolean."""
 
-    def check(value: Any, path: Path, report: Report) -> Any:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is dict:
             return schema(value, path, report)
         if other is bool and type(value) is not bool:
-            report.problems.append(Problem("boolean or JSON schema expected"))
+            report.problems.append(TypeProblem("boolean or JSON schema expected"))
         return value if type(value) is other else None
 
     return check
 
 
-def _scalar(kind: str | None, form: str, owner: str) -> Entry:
+def _compile_scalar(kind: str | None, form: str, owner: str) -> Entry:
     entries: dict[str, Entry] = {
-        "string": (str, _leaf(owner, "string")),
-        "boolean": (bool, _leaf(owner, "bool")),
-        "integer": (None, _integer(owner, form or "int64")),
-        "number": (float, _number(owner)),
-        "object": (None, _object),
+        "string": (str, _mismatch_check(owner, "string")),
+        "boolean": (bool, _mismatch_check(owner, "bool")),
+        "integer": (None, _integer_check(owner, form or "int64")),
+        "number": (float, _number_check(owner)),
+        "object": (None, _check_object),
     }
     if kind == "string" and form == "byte":
-        return None, _formatted(scalar.base64, owner, "[]uint8")
-    return entries.get(kind or "", (None, _anything))
+        return None, _formatted_string_check(scalar.normalize_base64, owner, "[]uint8")
+    return entries.get(kind or "", (None, _accept_anything))
 
 
-def _leaf(owner: str, go_type: str) -> Check:
-    def check(value: Any, path: Path, report: Report) -> Any:
-        mismatch(report, value, path, owner, go_type)
+def _mismatch_check(owner: str, go_type: str) -> Check:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
+        report_type_mismatch(report, value, path, owner, go_type)
         return value
 
     return check
 
 
-def _integer(owner: str, go_type: str) -> Check:
+def _integer_check(owner: str, go_type: str) -> Check:
     limit = 2**31 if go_type == "int32" else 2**63
 
-    def check(value: Any, path: Path, report: Report) -> Any:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not int or not -limit <= value < limit:
-            mismatch(report, value, path, owner, go_type)
+            report_type_mismatch(report, value, path, owner, go_type)
         return value
 
     return check
 
 
-def _number(owner: str) -> Check:
-    def check(value: Any, path: Path, report: Report) -> Any:
+def _number_check(owner: str) -> Check:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not int:
-            mismatch(report, value, path, owner, "float64")
+            report_type_mismatch(report, value, path, owner, "float64")
         return value
 
     return check
 
 
-def _formatted(normal: Callable[[str], str | None], owner: str, go_type: str) -> Check:
-    def check(value: Any, path: Path, report: Report) -> Any:
+def _formatted_string_check(normal: Callable[[str], str | None], owner: str, go_type: str) -> Check:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not str:
-            mismatch(report, value, path, owner, go_type, unmarshaler=go_type == "string")
+            report_type_mismatch(
+                report, value, path, owner, go_type, unmarshaler=go_type == "string"
+            )
             return value
         try:
             return normal(value)
         except ValueError as error:
-            report.problems.append(Problem(str(error)))
+            report.problems.append(TypeProblem(str(error)))
             return value
 
     return check
 
 
-def _quantity(value: Any, _path: Path, report: Report) -> Any:
+def _check_quantity(value: Any, _path: Path, report: TypeCheckReport) -> Any:
     text = value if type(value) is str else str(value) if type(value) in (int, float) else ""
     try:
-        return scalar.quantity(text.strip())
+        return scalar.canonical_quantity(text.strip())
     except ValueError as error:
-        report.problems.append(Problem(str(error)))
+        report.problems.append(TypeProblem(str(error)))
         return value
 
 
-def _rounded_quantity(value: Any, path: Path, report: Report) -> Any:
+def _check_rounded_quantity(value: Any, path: Path, report: TypeCheckReport) -> Any:
     """Check a quantity in a ResourceList, and round it up to a multiple of `1m` as upstream."""
-    amount = _quantity(value, path, report)
-    return amount if report.problems else scalar.whole_millis(amount)
+    amount = _check_quantity(value, path, report)
+    return amount if report.problems else scalar.round_to_millis(amount)
 
 
 def _as_resource_list(schema: dict[str, Any]) -> dict[str, Any]:
@@ -289,28 +312,28 @@ def _as_resource_list(schema: dict[str, Any]) -> dict[str, Any]:
     return {"$ref": _RESOURCE_LIST} if is_one else schema
 
 
-def _int_or_string(owner: str) -> Check:
-    def check(value: Any, path: Path, report: Report) -> Any:
+def _int_or_string_check(owner: str) -> Check:
+    def check(value: Any, path: Path, report: TypeCheckReport) -> Any:
         if type(value) is not str and (type(value) is not int or not -(2**31) <= value < 2**31):
-            mismatch(report, value, path, owner, "int32", unmarshaler=True)
+            report_type_mismatch(report, value, path, owner, "int32", unmarshaler=True)
         return value
 
     return check
 
 
-def _object(value: Any, path: Path, report: Report) -> Any:
+def _check_object(value: Any, path: Path, report: TypeCheckReport) -> Any:
     if type(value) is not dict:
-        mismatch(report, value, path, "", "map[string]interface {}")
+        report_type_mismatch(report, value, path, "", "map[string]interface {}")
     return value
 
 
-def _anything(value: Any, path: Path, report: Report) -> Any:  # noqa: ARG001  (a Check)
+def _accept_anything(value: Any, path: Path, report: TypeCheckReport) -> Any:  # noqa: ARG001  (a Check)
     return value
 
 
-def _zero(schema: dict[str, Any], definitions: Definitions) -> Any:
+def _go_zero_value(schema: dict[str, Any], definitions: Definitions) -> Any:
     """Return what a null element of a list or map decodes to: Go's zero value."""
-    resolved = definitions.resolve(schema)
+    resolved = definitions.resolve_ref(schema)
     name = schema.get("$ref", "")
     if name in (QUANTITY, INT_OR_STRING):
         return "0" if name == QUANTITY else 0
@@ -325,7 +348,7 @@ class Schema:
 
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None = None) -> None:
         self.definitions = definitions
-        self._compiler = Compiler(definitions, zeros)
+        self._compiler = TypeCheckCompiler(definitions, zeros)
 
     @classmethod
     def load(cls) -> "Schema":
@@ -335,13 +358,13 @@ class Schema:
         """
         return cls(Definitions.load())
 
-    def knows(self, kind: Kind | GVK) -> bool:
+    def has_definition(self, kind: Kind | GVK) -> bool:
         """Tell whether the schema has an OpenAPI definition for `kind`."""
-        return self.definitions.name(kind) is not None
+        return self.definitions.definition_name(kind) is not None
 
-    def named(self, name: str) -> Check:
+    def check_for_definition(self, name: str) -> Check:
         """Return the function that type-checks and normalises values of the definition `name`."""
-        return self._compiler.named(name)
+        return self._compiler.check_for_definition(name)
 
     def normalize(
         self,
@@ -367,9 +390,9 @@ class Schema:
         Raises:
             StatusError: A value has the wrong type, or a field is unknown under Strict.
         """
-        report = Report()
-        out = (check or self._check_of(kind))(obj, None, report)
-        refuse = refuse or _cannot_be_handled
+        report = TypeCheckReport()
+        out = (check or self._check_for_kind(kind))(obj, None, report)
+        refuse = refuse or _cannot_be_handled_error
         if report.problems:
             raise refuse(kind, report.problems[0])
         messages: list[str] = []
@@ -377,17 +400,17 @@ class Schema:
             messages = [f'unknown field "{path}"' for path in report.unknown[:_MAX_UNKNOWN]]
         if field_validation == "Strict" and (found or messages):
             why = f"strict decoding error: {', '.join([*found, *messages])}"
-            raise refuse(kind, Problem(why))
+            raise refuse(kind, TypeProblem(why))
         return out, messages
 
-    def _check_of(self, kind: Kind | GVK) -> Check:
-        name = self.definitions.name(kind)
+    def _check_for_kind(self, kind: Kind | GVK) -> Check:
+        name = self.definitions.definition_name(kind)
         if name is None:
             raise InternalError(f"no schema for {gvk_of(kind)}")
-        return self.named(name)
+        return self.check_for_definition(name)
 
 
-def _cannot_be_handled(kind: Kind | GVK, problem: Problem) -> BadRequestError:
+def _cannot_be_handled_error(kind: Kind | GVK, problem: TypeProblem) -> BadRequestError:
     _, version, name = gvk_of(kind)
     return BadRequestError(
         f'{name} in version "{version}" cannot be handled as a {name}: {problem.message}'
@@ -397,4 +420,4 @@ def _cannot_be_handled(kind: Kind | GVK, problem: Problem) -> BadRequestError:
 @cache
 def kubernetes_schema() -> Schema:
     """Return the schema of Kubernetes' types; `catalogue.get_schema` adds Wherry's own kinds."""
-    return Schema(Definitions.load(), get_zeros())
+    return Schema(Definitions.load(), get_zero_table())

@@ -62,7 +62,7 @@ class Definitions:
         }
         return Definitions(self.version, {**self.types, **types}, self.names | names)
 
-    def name(self, kind: Kind | GVK) -> str | None:
+    def definition_name(self, kind: Kind | GVK) -> str | None:
         """Return the name of the OpenAPI definition of `kind`, or None if it is unknown.
 
         DeleteOptions is known in every group and version.
@@ -70,12 +70,12 @@ class Definitions:
         gvk = gvk_of(kind)
         return self.names.get(gvk) or (DELETE_OPTIONS if gvk[2] == "DeleteOptions" else None)
 
-    def of(self, kind: Kind | GVK) -> dict[str, Any] | None:
+    def definition_for(self, kind: Kind | GVK) -> dict[str, Any] | None:
         """Return the OpenAPI definition of `kind`, or None if it is unknown."""
-        name = self.name(kind)
+        name = self.definition_name(kind)
         return None if name is None else self.types[name]
 
-    def resolve(self, schema: dict[str, Any] | None) -> dict[str, Any]:
+    def resolve_ref(self, schema: dict[str, Any] | None) -> dict[str, Any]:
         """Follow `$ref` until a definition is reached; return {} for None or an unknown name."""
         while schema is not None and "$ref" in schema:
             schema = self.types.get(schema["$ref"])

@@ -13,32 +13,32 @@ from wherry.kinds.schema.definitions import GVK_KEY, LIST_META, OBJECT_META
 Definition = dict[str, Any]
 
 
-def string(description: str) -> Definition:
+def string_schema(description: str) -> Definition:
     """Return the OpenAPI schema of a string field."""
     return {"type": "string", "description": description}
 
 
-def integer(description: str) -> Definition:
+def integer_schema(description: str) -> Definition:
     """Return the OpenAPI schema of an int32 field."""
     return {"type": "integer", "format": "int32", "description": description}
 
 
-def boolean(description: str) -> Definition:
+def boolean_schema(description: str) -> Definition:
     """Return the OpenAPI schema of a boolean field."""
     return {"type": "boolean", "description": description}
 
 
-def reference(name: str, description: str) -> Definition:
+def ref_schema(name: str, description: str) -> Definition:
     """Return the OpenAPI schema of a field that is a `$ref` to the definition `name`."""
     return {"$ref": name, "description": description}
 
 
-def record(description: str, fields: dict[str, Definition]) -> Definition:
+def object_schema(description: str, fields: dict[str, Definition]) -> Definition:
     """Return the OpenAPI schema of an object whose properties are `fields`."""
     return {"type": "object", "description": description, "properties": fields}
 
 
-def own_schema(
+def kind_definitions(
     kind: Kind, description: str, fields: dict[str, Definition]
 ) -> dict[str, Definition]:
     """Return the OpenAPI definitions of one of Wherry's own kinds and of its list kind.
@@ -47,18 +47,20 @@ def own_schema(
     """
     name = ".".join([*reversed(kind.group.split(".")), kind.version, kind.kind])
 
-    def top_level(title: str, about: str, own: dict[str, Definition], **more: Any) -> Definition:
-        head = {"apiVersion": string(kind.api_version), "kind": string(title)}
+    def top_level_definition(
+        title: str, about: str, own: dict[str, Definition], **more: Any
+    ) -> Definition:
+        head = {"apiVersion": string_schema(kind.api_version), "kind": string_schema(title)}
         address = {"group": kind.group, "version": kind.version, "kind": title}
-        return record(about, head | own) | more | {GVK_KEY: [address]}
+        return object_schema(about, head | own) | more | {GVK_KEY: [address]}
 
-    of_one = {"metadata": reference(OBJECT_META, "Standard metadata."), **fields}
+    of_one = {"metadata": ref_schema(OBJECT_META, "Standard metadata."), **fields}
     of_list = {
-        "metadata": reference(LIST_META, "Standard list metadata."),
+        "metadata": ref_schema(LIST_META, "Standard list metadata."),
         "items": {"type": "array", "items": {"$ref": name}, "description": "The objects."},
     }
     about = f"A list of {kind.kind} objects."
     return {
-        name: top_level(kind.kind, description, of_one),
-        f"{name}List": top_level(f"{kind.kind}List", about, of_list, required=["items"]),
+        name: top_level_definition(kind.kind, description, of_one),
+        f"{name}List": top_level_definition(f"{kind.kind}List", about, of_list, required=["items"]),
     }

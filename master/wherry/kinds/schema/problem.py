@@ -12,7 +12,7 @@ from wherry.kinds.schema import scalar, unstructured
 Path = tuple[Any, Any] | None
 
 
-class Problem(NamedTuple):
+class TypeProblem(NamedTuple):
     """A type error in a request body, worded as by Go's JSON decoder.
 
     `converted` is the wording for a strategic merge patch, where that differs: Kubernetes decodes
@@ -30,14 +30,14 @@ class MapKey(str):
 
 
 @dataclass(slots=True)
-class Report:
+class TypeCheckReport:
     """The type errors and unknown fields that were found in one object."""
 
-    problems: list[Problem] = field(default_factory=list)
+    problems: list[TypeProblem] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
 
 
-def _steps(path: Path) -> list[Any]:
+def _path_keys(path: Path) -> list[Any]:
     steps: list[Any] = []
     while path is not None:
         path, key = path
@@ -47,16 +47,22 @@ def _steps(path: Path) -> list[Any]:
 
 def format_path(path: Path) -> str:
     """Format a chain of (parent, key) pairs as a field path: `spec.containers[0].image`."""
-    text = "".join(f"[{s}]" if isinstance(s, int) else f".{s}" for s in _steps(path))
+    text = "".join(f"[{s}]" if isinstance(s, int) else f".{s}" for s in _path_keys(path))
     return text.removeprefix(".")
 
 
 def _go_path(path: Path) -> str:
-    return ".".join(s for s in _steps(path) if isinstance(s, str) and not isinstance(s, MapKey))
+    return ".".join(s for s in _path_keys(path) if isinstance(s, str) and not isinstance(s, MapKey))
 
 
-def mismatch(
-    report: Report, value: Any, path: Path, owner: str, go_type: str, *, unmarshaler: bool = False
+def report_type_mismatch(
+    report: TypeCheckReport,
+    value: Any,
+    path: Path,
+    owner: str,
+    go_type: str,
+    *,
+    unmarshaler: bool = False,
 ) -> None:
     """Add to `report` Go's error for decoding `value` into a `go_type` field of `owner`.
 
@@ -70,8 +76,8 @@ def mismatch(
     target = f"Go struct field {owner}.{where}" if where else "Go value"
     message = f"json: cannot unmarshal {what} into {target} of type {go_type}"
     own = f"json: cannot unmarshal {what} into Go value of type {go_type}"
-    converted = own if unmarshaler else unstructured.refusal(value, go_type)
-    report.problems.append(Problem(message, converted))
+    converted = own if unmarshaler else unstructured.conversion_error(value, go_type)
+    report.problems.append(TypeProblem(message, converted))
 
 
 def go_type_of(schema: dict[str, Any]) -> str:

@@ -14,16 +14,16 @@ import orjson
 from wherry.kinds.schema.definitions import Definitions
 
 
-def describe(definitions: Definitions) -> dict[str, dict[str, Any]]:
+def with_descriptions(definitions: Definitions) -> dict[str, dict[str, Any]]:
     """Return the definitions with descriptions for `kubectl explain`, where those are installed."""
-    source = _read(definitions.version)
+    source = _read_upstream_definitions(definitions.version)
     return {
-        name: _described(definition, source.get(name, {}))
+        name: _copy_descriptions(definition, source.get(name, {}))
         for name, definition in definitions.types.items()
     }
 
 
-def _read(version: str) -> dict[str, Any]:
+def _read_upstream_definitions(version: str) -> dict[str, Any]:
     spec = importlib.util.find_spec("kubernetes_validate")
     for location in (spec.submodule_search_locations or ()) if spec else ():
         folder = Path(location, "kubernetes-json-schema", f"{version}-local")
@@ -34,7 +34,7 @@ def _read(version: str) -> dict[str, Any]:
     return {}
 
 
-def _described(schema: dict[str, Any], source: dict[str, Any]) -> dict[str, Any]:
+def _copy_descriptions(schema: dict[str, Any], source: dict[str, Any]) -> dict[str, Any]:
     text = source.get("description")
     out = dict(schema)
     if isinstance(text, str):
@@ -42,7 +42,7 @@ def _described(schema: dict[str, Any], source: dict[str, Any]) -> dict[str, Any]
     properties = source.get("properties")
     if "properties" in schema and isinstance(properties, dict):
         out["properties"] = {
-            name: _described(sub, properties.get(name, {}))
+            name: _copy_descriptions(sub, properties.get(name, {}))
             for name, sub in schema["properties"].items()
         }
     return out

@@ -60,7 +60,7 @@ def json_type(value: Any) -> str:
 
 
 @lru_cache(maxsize=4096)
-def quantity(text: str) -> str:
+def canonical_quantity(text: str) -> str:
     """Return a quantity in canonical form: `0.5` is `500m`, `1024Mi` is `1Gi`, `1000m` is `1`.
 
     Source: apimachinery `resource.Quantity.CanonicalizeBytes`.
@@ -75,11 +75,13 @@ def quantity(text: str) -> str:
     if not value:
         return "0"
     if text[-1:] == "i" and value >= 1024 and value.denominator == 1:
-        return sign + _binary(value.numerator)
-    return sign + _decimal(value, exponent=text[-1] not in "numkMGTPEi" and "e" in text.lower())
+        return sign + _format_binary_si(value.numerator)
+    return sign + _format_decimal_si(
+        value, exponent=text[-1] not in "numkMGTPEi" and "e" in text.lower()
+    )
 
 
-def whole_millis(text: str) -> str:
+def round_to_millis(text: str) -> str:
     """Round a canonical quantity away from zero to a multiple of `1m`: `1500u` becomes `2m`.
 
     Exponent notation is kept: `100e-6` becomes `1e-3`.
@@ -87,17 +89,19 @@ def whole_millis(text: str) -> str:
     if text[-1] not in "un" and "e-" not in text:
         return text
     millis = math.ceil(abs(parse_quantity(text)) * 1000)
-    return quantity(f"{'-' if text[0] == '-' else ''}{millis}{'e-3' if 'e' in text else 'm'}")
+    return canonical_quantity(
+        f"{'-' if text[0] == '-' else ''}{millis}{'e-3' if 'e' in text else 'm'}"
+    )
 
 
-def _binary(value: int) -> str:
+def _format_binary_si(value: int) -> str:
     for power, suffix in zip(range(6, 0, -1), _BINARY, strict=True):
         if value % 1024**power == 0:
             return f"{value // 1024**power}{suffix}"
     return str(value)
 
 
-def _decimal(value: Fraction, *, exponent: bool) -> str:
+def _format_decimal_si(value: Fraction, *, exponent: bool) -> str:
     for power in range(18, -12, -3):
         scaled = value / Fraction(10) ** power
         if scaled.denominator == 1:
@@ -106,30 +110,30 @@ def _decimal(value: Fraction, *, exponent: bool) -> str:
     raise ValueError(_QUANTITY_ERROR)
 
 
-def time(text: str) -> str | None:
+def normalize_time(text: str) -> str | None:
     """Normalise an RFC 3339 time to metav1.Time (UTC, seconds); None for Go's zero time."""
     if len(text) == 20 and text[19] == "Z" and text[10] == "T" and text[:4] > "0001":
-        _parsed(text)
+        _parse_rfc3339(text)
         return text
-    return _written(_parsed(text), "seconds")
+    return _format_rfc3339(_parse_rfc3339(text), "seconds")
 
 
-def micro_time(text: str) -> str | None:
+def normalize_micro_time(text: str) -> str | None:
     """Normalise an RFC 3339 time to metav1.MicroTime (UTC); None for Go's zero time.
 
     The result has the six fractional digits that Go clients need; the input may have fewer.
     """
-    return _written(_parsed(text, _MICRO_LAYOUT), "microseconds")
+    return _format_rfc3339(_parse_rfc3339(text, _MICRO_LAYOUT), "microseconds")
 
 
-def _written(moment: datetime, precision: str) -> str | None:
+def _format_rfc3339(moment: datetime, precision: str) -> str | None:
     """Format a time as RFC 3339; return None for Go's zero time, which is written as null."""
     if moment == datetime.min.replace(tzinfo=UTC):
         return None
     return moment.isoformat(timespec=precision).replace("+00:00", "Z")
 
 
-def _parsed(text: str, layout: str = _LAYOUT) -> datetime:
+def _parse_rfc3339(text: str, layout: str = _LAYOUT) -> datetime:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
@@ -167,16 +171,16 @@ def _time_error(text: str, layout: str) -> str:
     return f"{quoted}: day out of range"
 
 
-def base64(text: str) -> str:
+def normalize_base64(text: str) -> str:
     """Validate base64, and return it without the line breaks that Go's decoder skips."""
     try:
         binascii.a2b_base64(text, strict_mode=True)
     except (binascii.Error, ValueError):
-        return _base64_slow(text)
+        return _normalize_base64_slowly(text)
     return text
 
 
-def _base64_slow(text: str) -> str:
+def _normalize_base64_slowly(text: str) -> str:
     joined = text.replace("\r", "").replace("\n", "")
     try:
         binascii.a2b_base64(joined, strict_mode=True)

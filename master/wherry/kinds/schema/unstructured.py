@@ -12,9 +12,9 @@ _CONVERTIBLE = frozenset({("int64", "string"), ("float64", "int32"), ("float64",
 """Pairs of types that Go could convert but its unstructured converter refuses."""
 
 
-def refusal(value: Any, go_type: str) -> str:
+def conversion_error(value: Any, go_type: str) -> str:
     """Return the unstructured converter's error for a JSON `value` that is not a `go_type`."""
-    kind = _kind(value)
+    kind = _go_kind_name(value)
     if go_type.startswith("[]"):
         return f"cannot restore slice from {kind}"
     if go_type.startswith("map["):
@@ -26,6 +26,6 @@ def refusal(value: Any, go_type: str) -> str:
     return f"unrecognized type: {go_type}"
 
 
-def _kind(value: Any) -> str:
+def _go_kind_name(value: Any) -> str:
     names = {dict: "map", list: "slice", str: "string", bool: "bool", float: "float64"}
     return names.get(type(value), "int64")

@@ -22,7 +22,7 @@ _TOLD_APART = {"io.k8s.api.autoscaling.v2.HPAScalingRules": {"policies"}}
 are refused."""
 
 
-class Zeros(NamedTuple):
+class ZeroValueFields(NamedTuple):
     """How Go serializes the zero values of one struct's fields."""
 
     omitted: frozenset[str] = frozenset()
@@ -38,13 +38,13 @@ class ZeroTable:
         lines = (line.partition(":") for line in text.splitlines() if not line.startswith("#"))
         self._lines: Mapping[str, str] = {name: words for name, _, words in lines}
 
-    def of(self, name: str) -> Zeros:
+    def for_type(self, name: str) -> ZeroValueFields:
         """Return which fields of the API type `name` Go omits when empty, or always writes.
 
         Both sets are empty for a type that does not come from Go.
         """
         words = self._lines.get(name.removeprefix("io.k8s."), "").split()
-        return Zeros(
+        return ZeroValueFields(
             frozenset(word[:-1] for word in words if word[-1] == "?").difference(
                 _TOLD_APART.get(name, ())
             ),
@@ -53,6 +53,6 @@ class ZeroTable:
 
 
 @cache
-def get_zeros() -> ZeroTable:
+def get_zero_table() -> ZeroTable:
     """Return the table of how Go writes zero values, which is read at first use."""
     return ZeroTable(files("wherry.kinds.schema").joinpath("data/zeros.txt").read_text())

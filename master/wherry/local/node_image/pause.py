@@ -9,7 +9,7 @@ import tarfile
 from pathlib import Path
 
 
-def _pack(files: dict[str, bytes]) -> bytes:
+def _pack_tar(files: dict[str, bytes]) -> bytes:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as tar:
         for name, data in files.items():
@@ -19,9 +19,9 @@ def _pack(files: dict[str, bytes]) -> bytes:
     return packed.getvalue()
 
 
-def archive(catatonit: bytes) -> bytes:
+def build_pause_image(catatonit: bytes) -> bytes:
     """Return an archive as of `docker save`, of an image that runs catatonit in its pause mode."""
-    layer, machine = _pack({"pause": catatonit}), platform.machine()
+    layer, machine = _pack_tar({"pause": catatonit}), platform.machine()
     config = {
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
         "os": "linux",
@@ -30,8 +30,8 @@ def archive(catatonit: bytes) -> bytes:
     }
     image = {"Config": "config", "Layers": ["layer"], "RepoTags": ["localhost/wherry-pause:1"]}
     texts = {"config": json.dumps(config), "manifest.json": json.dumps([image])}
-    return _pack({"layer": layer, **{name: text.encode() for name, text in texts.items()}})
+    return _pack_tar({"layer": layer, **{name: text.encode() for name, text in texts.items()}})
 
 
 if __name__ == "__main__":
-    Path(sys.argv[2]).write_bytes(archive(Path(sys.argv[1]).read_bytes()))
+    Path(sys.argv[2]).write_bytes(build_pause_image(Path(sys.argv[1]).read_bytes()))

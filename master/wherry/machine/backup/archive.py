@@ -1,6 +1,6 @@
 """The file that `wherry backup` writes and `wherry restore` reads: an uncompressed tar archive.
 
-    backup.json     `Contents`: whose backup it is, and the flags of its `wherry up`
+    backup.json     `BackupContents`: whose backup it is, and the flags of its `wherry up`
     data/NAME       a file as it belongs into the data directory
     store.snap      a snapshot of the store, as `wherry store snapshot save` writes one
     store.log       only of a stopped master: the commands of its log after that snapshot
@@ -26,7 +26,7 @@ from typing import IO, Final
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.contents import FORMAT, Contents
+from wherry.machine.backup.contents import FORMAT, BackupContents
 from wherry.process.files import sync_directory
 from wherry.store.raft import snapshot
 from wherry.system.files import sync_data
@@ -41,7 +41,7 @@ _SYNC_BYTES: Final = 16 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Members:
+class TarMemberReader:
     """Reads members of an open tar archive without extracting them; implements `Reader`.
 
     `places` maps each member's name to its (offset, size) in bytes.
@@ -50,7 +50,7 @@ class Members:
     file: IO[bytes]
     places: Mapping[str, tuple[int, int]]
 
-    def names(self) -> list[str]:
+    def file_names(self) -> list[str]:
         return sorted(self.places)
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -63,17 +63,17 @@ class Members:
 
 
 @dataclass(frozen=True, slots=True)
-class Archive:
+class BackupArchive:
     """An open backup with a verified checksum; `files` is keyed by path in the data directory."""
 
-    contents: Contents
+    contents: BackupContents
     files: Mapping[str, bytes]
-    store: Members
+    store: TarMemberReader
 
 
 async def write_archive(
     path: Path,
-    contents: Contents,
+    contents: BackupContents,
     files: Mapping[str, bytes],
     store: Mapping[str, AsyncIterator[bytes]],
 ) -> None:
@@ -84,13 +84,13 @@ async def write_archive(
     """
     small = {_CONTENTS: msgspec.json.encode(contents), **{_DATA + n: d for n, d in files.items()}}
     try:
-        with _replacing(path) as file:
+        with _atomic_output_file(path) as file:
             for name, data in small.items():
-                file.write(_member(name, data, contents.saved_at))
+                file.write(_tar_member(name, data, contents.saved_at))
             for name, pieces in store.items():
                 place = await _add_stream(file, name, pieces, contents.saved_at)
-                snapshot.verify(Members(file, {name: place}), name)
-            file.write(_trailer(file, file.tell()))
+                snapshot.verify_snapshot(TarMemberReader(file, {name: place}), name)
+            file.write(_checksum_trailer(file, file.tell()))
     except OSError as error:
         raise ConfigError(
             f"cannot write {path}: {error.strerror}; no backup was saved, and no older one changed"
@@ -110,12 +110,12 @@ async def _add_stream(
     length = file.tell() - start
     file.write(bytes(-length % _BLOCK))
     file.flush()
-    os.pwrite(file.fileno(), _header(name, length, at_s), start - _BLOCK)
+    os.pwrite(file.fileno(), _tar_header(name, length, at_s), start - _BLOCK)
     return start, length
 
 
 @contextmanager
-def _replacing(path: Path) -> Iterator[IO[bytes]]:
+def _atomic_output_file(path: Path) -> Iterator[IO[bytes]]:
     """Yield a locked temporary file beside `path`; on success, sync it and rename it to `path`."""
     prefix, suffix = f".{path.name}.", ".wherry-part"
     for other in path.parent.glob(f"{glob.escape(prefix)}*{suffix}"):
@@ -136,27 +136,27 @@ def _replacing(path: Path) -> Iterator[IO[bytes]]:
         Path(name).unlink(missing_ok=True)
 
 
-def _header(name: str, size: int, at_s: int) -> bytes:
+def _tar_header(name: str, size: int, at_s: int) -> bytes:
     info = tarfile.TarInfo(name)
     info.size, info.mtime, info.mode = size, at_s, 0o600
     return info.tobuf(tarfile.GNU_FORMAT)  # one block, whatever the size
 
 
-def _member(name: str, data: bytes, at_s: int) -> bytes:
-    return _header(name, len(data), at_s) + data + bytes(-len(data) % _BLOCK)
+def _tar_member(name: str, data: bytes, at_s: int) -> bytes:
+    return _tar_header(name, len(data), at_s) + data + bytes(-len(data) % _BLOCK)
 
 
-def _trailer(file: IO[bytes], end: int) -> bytes:
+def _checksum_trailer(file: IO[bytes], end: int) -> bytes:
     """Return the last four tar blocks: a SHA-256 of the first `end` bytes, and the end marker."""
     sha = hashlib.sha256()
     for offset in range(0, end, _PIECE_BYTES):
         sha.update(os.pread(file.fileno(), min(_PIECE_BYTES, end - offset), offset))
-    return _member("sha256", f"{sha.hexdigest()}\n".encode(), 0) + bytes(2 * _BLOCK)
+    return _tar_member("sha256", f"{sha.hexdigest()}\n".encode(), 0) + bytes(2 * _BLOCK)
 
 
 @contextmanager
-def open_archive(path: Path) -> Iterator[Archive]:
-    """Verify the checksum of the backup at `path`, and yield the open `Archive`.
+def open_archive(path: Path) -> Iterator[BackupArchive]:
+    """Verify the checksum of the backup at `path`, and yield the open `BackupArchive`.
 
     Raises:
         ConfigError: the file is unreadable, damaged, truncated, or not a backup of this format.
@@ -167,16 +167,16 @@ def open_archive(path: Path) -> Iterator[Archive]:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     with file:
         try:
-            _check_whole(path, file)
-            found = _read(path, file)
+            _verify_integrity(path, file)
+            found = _read_archive(path, file)
         except OSError as error:
             raise ConfigError(f"cannot read {path}: {error.strerror or error}") from error
         except (tarfile.TarError, msgspec.MsgspecError) as error:
-            raise _foreign(path, str(error)) from error
+            raise _not_a_backup_error(path, str(error)) from error
         yield found
 
 
-def _check_whole(path: Path, file: IO[bytes]) -> None:
+def _verify_integrity(path: Path, file: IO[bytes]) -> None:
     first = os.pread(file.fileno(), _BLOCK, 0)
     if first.startswith(snapshot.MAGIC):
         raise ConfigError(
@@ -184,41 +184,43 @@ def _check_whole(path: Path, file: IO[bytes]) -> None:
             "'wherry store snapshot restore', as 'wherry docs emergencies' says"
         )
     if not first.startswith(f"{_CONTENTS}\0".encode()):
-        raise _foreign(path, f"it is not an uncompressed tar archive that begins with {_CONTENTS}")
+        raise _not_a_backup_error(
+            path, f"it is not an uncompressed tar archive that begins with {_CONTENTS}"
+        )
     end = max(0, os.fstat(file.fileno()).st_size - 4 * _BLOCK)
-    if os.pread(file.fileno(), 4 * _BLOCK, end) != _trailer(file, end):
+    if os.pread(file.fileno(), 4 * _BLOCK, end) != _checksum_trailer(file, end):
         raise ConfigError(
             f"{path} is damaged or truncated: its checksum does not match; copy it again, or "
             "take another backup"
         )
 
 
-def _read(path: Path, file: IO[bytes]) -> Archive:
+def _read_archive(path: Path, file: IO[bytes]) -> BackupArchive:
     with tarfile.open(fileobj=file, mode="r:") as tar:
         first, *others = tar.getmembers()
 
-    def data(member: tarfile.TarInfo) -> bytes:
+    def read_member(member: tarfile.TarInfo) -> bytes:
         return os.pread(file.fileno(), member.size, member.offset_data)
 
-    values = msgspec.json.decode(data(first), type=dict)
+    values = msgspec.json.decode(read_member(first), type=dict)
     if values.get("format") != FORMAT:
         raise ConfigError(
             f"{path} has format {values.get('format')}, this release reads {FORMAT}: restore it "
             f"with the release that wrote it ({values.get('release')})"
         )
-    contents = msgspec.convert(values, Contents)
+    contents = msgspec.convert(values, BackupContents)
     for member in others:
         if member.type != tarfile.REGTYPE:
-            raise _foreign(path, f"{member.name!r} is not a regular file")
+            raise _not_a_backup_error(path, f"{member.name!r} is not a regular file")
     for name in (*(member.name for member in others), *contents.named.values()):
         if {"", ".", ".."} & set(name.split("/")):
-            raise _foreign(path, f"{name!r} is not a path below the data directory")
+            raise _not_a_backup_error(path, f"{name!r} is not a path below the data directory")
     store = {m.name: (m.offset_data, m.size) for m in others if m.name in (SNAPSHOT, LOG)}
     if SNAPSHOT not in store:
-        raise _foreign(path, f"{SNAPSHOT} is missing")
-    files = {m.name.removeprefix(_DATA): data(m) for m in others if m.name.startswith(_DATA)}
-    return Archive(contents, files, Members(file, store))
+        raise _not_a_backup_error(path, f"{SNAPSHOT} is missing")
+    files = {m.name.removeprefix(_DATA): read_member(m) for m in others if m.name.startswith(_DATA)}
+    return BackupArchive(contents, files, TarMemberReader(file, store))
 
 
-def _foreign(path: Path, why: str) -> ConfigError:
+def _not_a_backup_error(path: Path, why: str) -> ConfigError:
     return ConfigError(f"{path} was not written by 'wherry backup': {why}")

@@ -28,7 +28,7 @@ class LastStart(msgspec.Struct, frozen=True, rename="camel"):
     working_directory: str
 
 
-class Contents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class BackupContents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The table of contents of a backup.
 
     Attributes:

@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.archive import Archive
+from wherry.machine.backup.archive import BackupArchive
 from wherry.machine.data_directory import CREDENTIALS
 from wherry.machine.join.token_files import JOIN, TOKENS
 from wherry.machine.rotation.files import RECORD
 from wherry.machine.rotation.records import PREFIX
-from wherry.machine.rotation.retired import held_in
+from wherry.machine.rotation.retired import held_fingerprints
 from wherry.machine.step_back.state import JOIN_TOKENS
 from wherry.store import retired
 from wherry.store.kv import DeleteRange, prefix_end
@@ -36,7 +36,7 @@ def fingerprints_in(files: Mapping[str, bytes]) -> Fingerprints:
     )
 
 
-def replaced_since(archive: Archive, cluster: str, directory: Path) -> Fingerprints:
+def retired_credentials(archive: BackupArchive, cluster: str, directory: Path) -> Fingerprints:
     """Return the backup's credentials that the master in `directory` has replaced since.
 
     Releases up to 0.2.0 kept no list of them. So a credential counts if `directory` is a master of
@@ -44,7 +44,7 @@ def replaced_since(archive: Archive, cluster: str, directory: Path) -> Fingerpri
     """
     if read_pin(pin_file(directory / "store.sock")) != cluster:
         return {}
-    held, saved = held_in(directory), fingerprints_in(archive.files)
+    held, saved = held_fingerprints(directory), fingerprints_in(archive.files)
     later = {
         name
         for name in held.values()
@@ -53,7 +53,7 @@ def replaced_since(archive: Archive, cluster: str, directory: Path) -> Fingerpri
     return {key: name for key, name in saved.items() if name in later and key not in held}
 
 
-def with_present(files: Mapping[str, bytes], directory: Path) -> dict[str, bytes]:
+def with_current_credentials(files: Mapping[str, bytes], directory: Path) -> dict[str, bytes]:
     """Return a backup's `files` with the keys, certificates and tokens of `directory` instead.
 
     Raises:

@@ -11,24 +11,24 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.encryption.config import Encryption, listed_keys
-from wherry.apiserver.encryption.providers import Identity, prefix_of
+from wherry.apiserver.encryption.config import EncryptionPolicy, read_configured_keys
+from wherry.apiserver.encryption.providers import IdentityProvider, encryption_prefix
 from wherry.apiserver.encryption.store import decode
-from wherry.machine.backup.archive import Archive
+from wherry.machine.backup.archive import BackupArchive
 from wherry.machine.join.master_files import ENCRYPTION_FILE
-from wherry.machine.settings.values import Values, argument, as_list
+from wherry.machine.settings.values import Values, as_list, last_argument_value
 from wherry.machine.shared.own import ENCRYPTION
-from wherry.machine.shared.settings import IDENTITY, Encrypted, Key
+from wherry.machine.shared.settings import IDENTITY, EncryptionKey, EncryptionRule
 from wherry.store.kv import KeyValue, Put
 
 
 @dataclass(frozen=True, slots=True)
-class KeyFile:
+class EncryptionConfigFile:
     """An EncryptionConfiguration; the defaults stand for none, or one that cannot be read."""
 
     path: Path | None = None
-    encryption: Encryption = field(default_factory=Encryption)
-    entries: tuple[Encrypted, ...] = ()
+    encryption: EncryptionPolicy = field(default_factory=EncryptionPolicy)
+    entries: tuple[EncryptionRule, ...] = ()
 
     @property
     def flags(self) -> Values:
@@ -38,39 +38,44 @@ class KeyFile:
 
 def config_path(flags: Values, working_directory: str = "/") -> Path | None:
     """Return the API server's `--encryption-provider-config` among the flags of `wherry up`."""
-    given = argument(as_list(flags.get("kube-apiserver-arg")), ENCRYPTION)
+    given = last_argument_value(as_list(flags.get("kube-apiserver-arg")), ENCRYPTION)
     return Path(working_directory, given) if given else None
 
 
-def read_key_file(path: Path | None, data: bytes | None = None) -> KeyFile:
+def read_key_file(path: Path | None, data: bytes | None = None) -> EncryptionConfigFile:
     """Read the file `path`, or parse `data` as its content."""
     if path is None:
-        return KeyFile()
+        return EncryptionConfigFile()
     try:
         data = path.read_bytes() if data is None else data
         entries = tuple(
-            Encrypted(tuple(resources), tuple(_name_key(*each) for each in keys))
-            for resources, keys in listed_keys(data)
+            EncryptionRule(tuple(resources), tuple(_identify_key(*each) for each in keys))
+            for resources, keys in read_configured_keys(data)
         )
-        return KeyFile(path, Encryption(data), entries)
+        return EncryptionConfigFile(path, EncryptionPolicy(data), entries)
     except (OSError, ValueError):
-        return KeyFile()
+        return EncryptionConfigFile()
 
 
-def _name_key(description: str, secret: bytes) -> Key:
+def _identify_key(description: str, secret: bytes) -> EncryptionKey:
     name = description.partition('"')[2].removesuffix('"')
-    return Key(name, hashlib.sha256(secret).hexdigest()) if secret else IDENTITY
+    return EncryptionKey(name, hashlib.sha256(secret).hexdigest()) if secret else IDENTITY
 
 
-def saved_config(archive: Archive) -> KeyFile:
+def encryption_config_in_backup(archive: BackupArchive) -> EncryptionConfigFile:
     """Return the keys in a backup."""
     path = config_path(archive.contents.flags)
     return read_key_file(path, archive.files.get(archive.contents.named.get(str(path), ""), b""))
 
 
-def kept_config(
-    present: KeyFile, saved: KeyFile, directory: Path, *, keep_credentials: bool, keep_objects: bool
-) -> KeyFile | None:
+def encryption_config_to_keep(
+    present: EncryptionConfigFile,
+    saved: EncryptionConfigFile,
+    directory: Path,
+    *,
+    keep_credentials: bool,
+    keep_objects: bool,
+) -> EncryptionConfigFile | None:
     """Return the file of this machine that stays in use; None if the backup's is restored.
 
     etcd's objects need the newest keys. On an empty machine, the owner puts those into the data
@@ -82,16 +87,23 @@ def kept_config(
     return present if present.path and (keep_credentials or keep_objects) else None
 
 
-def reencrypt(kvs: Iterable[KeyValue], old: Encryption, new: Encryption) -> Iterator[Put]:
+def reencrypt(
+    kvs: Iterable[KeyValue], old: EncryptionPolicy, new: EncryptionPolicy
+) -> Iterator[Put]:
     """Yield the writes that store each value as `new` would; one that `old` cannot read stays."""
     for kv in kvs:
-        prefix, writer = prefix_of(kv.value), next(iter(new.providers(kv.key)), Identity())
+        prefix, writer = (
+            encryption_prefix(kv.value),
+            next(iter(new.providers_for_key(kv.key)), IdentityProvider()),
+        )
         if not kv.value or not (prefix or writer.prefix):
             continue
         with suppress(ConfigError):
             clear = kv.value
             if prefix:
                 decode(old, kv)  # AES-CBC alone does not notice a wrong key
-                reader = next(each for each in old.providers(kv.key) if each.prefix == prefix)
+                reader = next(
+                    each for each in old.providers_for_key(kv.key) if each.prefix == prefix
+                )
                 clear = reader.decrypt(kv.key, kv.value[len(prefix) :])
             yield Put(kv.key, writer.prefix + writer.encrypt(kv.key, clear), kv.lease)

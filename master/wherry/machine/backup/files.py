@@ -29,18 +29,18 @@ _OPTIONAL: Final = frozenset({"manifests", "pod-manifest-path", "private-registr
 """Flags whose process also runs when the named file is missing."""
 
 
-def names_input(key: str) -> bool:
+def is_input_file_key(key: str) -> bool:
     """Tell whether a flag, or a key of a configuration file, names a file that is only read."""
     return _INPUT.fullmatch(re.sub(r"[-_]", "", key).lower()) is not None
 
 
-class Collection:
+class BackupFileCollection:
     """The files of one master that go into a backup, apart from the store.
 
     Attributes:
         files: The content of each file, by its path relative to the data directory.
         started_in: The data directory's path when `wherry up` started; it may have moved since.
-        flags, named, referring: As in `Contents`.
+        flags, named, referring: As in `BackupContents`.
 
     Raises:
         ConfigError: a file cannot be read.
@@ -55,27 +55,27 @@ class Collection:
         self.referring: list[str] = []
         for name in SAVED:
             if (directory / name).exists():
-                self._take(directory / name, name, "")
+                self._collect_path(directory / name, name, "")
         for flag in FILES:
             if isinstance(path := start.flags.get(flag), str):
                 self.add(Path(path), f", which --{flag} names")
         self.flags: Values = {
-            flag: [self._argument(flag, each) for each in value]
+            flag: [self._collect_flag_file(flag, each) for each in value]
             if flag.endswith("-arg") and isinstance(value, list)
             else value
             for flag, value in start.flags.items()
         }
 
-    def _argument(self, flag: str, text: str) -> str:
+    def _collect_flag_file(self, flag: str, text: str) -> str:
         """Collect the input file that `text`, a FLAG=VALUE of a `--*-arg` flag, names.
 
         Return `text` with the path made absolute, or unchanged if it names no file to save.
         """
         key, _, value = text.lstrip("-").partition("=")
-        if not value or not names_input(key):
+        if not value or not is_input_file_key(key):
             return text
-        path = _absolute(self._working_directory, value)
-        if key in _OPTIONAL and not self._now_at(path)[0].exists():
+        path = _absolute_path(self._working_directory, value)
+        if key in _OPTIONAL and not self._current_location(path)[0].exists():
             return text
         drop = DropFlag(service_of(self._directory))
         why = f", which --{flag} {key} names: put it back, or {drop}"
@@ -83,10 +83,10 @@ class Collection:
         if key in _REFERRING and name in self.files and name not in self.referring:
             self.referring.append(name)
             base = path.parent if key.startswith("admission") else self._working_directory
-            for inner, found in _references(self.files[name]):
-                further = _absolute(base, found)
-                if self._now_at(further)[0].exists():
-                    self._argument(flag, f"{inner}={further}")
+            for inner, found in _file_references(self.files[name]):
+                further = _absolute_path(base, found)
+                if self._current_location(further)[0].exists():
+                    self._collect_flag_file(flag, f"{inner}={further}")
         return f"{key}={path}"
 
     def add(self, path: Path, why: str) -> str:
@@ -95,25 +95,25 @@ class Collection:
         Raises:
             ConfigError: it cannot be read; `why` follows the path in the message.
         """
-        source, name = self._now_at(path)
-        self._take(source, name, why)
+        source, name = self._current_location(path)
+        self._collect_path(source, name, why)
         self.named[str(path)] = name
         return name
 
-    def _now_at(self, path: Path) -> tuple[Path, str]:
+    def _current_location(self, path: Path) -> tuple[Path, str]:
         for base in (self.started_in, self._directory):
             if path.is_relative_to(base):
                 return self._directory / path.relative_to(base), str(path.relative_to(base))
         return path, f"{OUTSIDE}{path}"
 
-    def _take(self, path: Path, name: str, why: str) -> None:
+    def _collect_path(self, path: Path, name: str, why: str) -> None:
         try:
             if path.is_dir():
                 for each in sorted(path.iterdir()):
                     # Neither half-written files nor links that lead nowhere or in a circle.
                     below = each.is_dir() and not each.is_symlink()
                     if not each.name.startswith(".") and (below or each.is_file()):
-                        self._take(each, f"{name}/{each.name}", why)
+                        self._collect_path(each, f"{name}/{each.name}", why)
             else:
                 self.files[name] = path.read_bytes()
         except OSError as error:
@@ -121,12 +121,12 @@ class Collection:
             raise ConfigError(f"{error.strerror}: cannot read {path}{why}") from error
 
 
-def _absolute(base: Path, text: str) -> Path:
+def _absolute_path(base: Path, text: str) -> Path:
     path = Path(base, text)
     return path.resolve() if ".." in path.parts else path
 
 
-def _references(data: bytes) -> Iterator[tuple[str, str]]:
+def _file_references(data: bytes) -> Iterator[tuple[str, str]]:
     """Yield the keys of a YAML file that may name files, with their values."""
 
     def walk(value: Any) -> Iterator[tuple[str, str]]:
@@ -135,7 +135,7 @@ def _references(data: bytes) -> Iterator[tuple[str, str]]:
                 yield from walk(item)
         elif isinstance(value, dict):
             for key, item in value.items():
-                if isinstance(item, str) and item and names_input(str(key)):
+                if isinstance(item, str) and item and is_input_file_key(str(key)):
                     yield str(key), item
                 yield from walk(item)
 

@@ -9,13 +9,13 @@ from wherry.machine.data_directory import LAST_RESTORE
 from wherry.process.files import atomic_write
 
 
-def note_restored(directory: Path, names: Iterable[str]) -> None:
+def record_restored_files(directory: Path, names: Iterable[str]) -> None:
     """Add `names`, relative to `directory`, to `last-restore.json`; call it before writing them."""
-    every = sorted({*read_restored(directory), *names})
+    every = sorted({*read_restored_files(directory), *names})
     atomic_write(directory / LAST_RESTORE, msgspec.json.encode(every), mode=0o600)
 
 
-def read_restored(directory: Path) -> list[str]:
+def read_restored_files(directory: Path) -> list[str]:
     """Return the file names in `last-restore.json`; [] if it is missing or damaged."""
     try:
         return msgspec.json.decode((directory / LAST_RESTORE).read_bytes(), type=list[str])

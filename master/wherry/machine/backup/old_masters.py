@@ -9,15 +9,15 @@ from pathlib import Path
 from random import SystemRandom
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.step_back.state import StoreState
 from wherry.machine.step_back.stores import read_store
 from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.probe import Found, NotFound
+from wherry.store.rpc.probe import ProbedStore, ProbeFailure
 from wherry.store.tools import old_cluster
 
 
@@ -43,7 +43,7 @@ class OldCluster:
 
 
 def ask_old_masters(
-    directory: Path, saved: Mapping[str, bytes], readers: Sequence[Encryption], *, force: bool
+    directory: Path, saved: Mapping[str, bytes], readers: Sequence[EncryptionPolicy], *, force: bool
 ) -> OldCluster:
     """Ask the masters with the certificates of both the backup and the directory.
 
@@ -53,13 +53,15 @@ def ask_old_masters(
     lists = [parse_cluster_file(saved.get(FILE_NAME, b"")) or ClusterFile(())]
     if (directory / FILE_NAME).is_file():
         lists.append(read_masters(directory))
-    endpoints = {at(m.address, one.ports["store-rpc"]) for one in lists for m in one.masters}
-    with _saved_certificate(saved) as of_backup:
-        certificates = [TlsFiles.of(directory, "apiserver"), *of_backup]
-        answers = asyncio.run(old_cluster.ask(endpoints, certificates))
-        majority, stores = old_cluster.majority_in(answers, len(endpoints)), []
+    endpoints = {
+        join_host_port(m.address, one.ports["store-rpc"]) for one in lists for m in one.masters
+    }
+    with _backup_tls_files(saved) as of_backup:
+        certificates = [TlsFiles.for_identity(directory, "apiserver"), *of_backup]
+        answers = asyncio.run(old_cluster.probe_endpoints(endpoints, certificates))
+        majority, stores = old_cluster.describe_running_quorum(answers, len(endpoints)), []
         for endpoint, answer in sorted(answers.items()):
-            if not isinstance(answer, Found):
+            if not isinstance(answer, ProbedStore):
                 continue
             try:
                 stores.append(asyncio.run(_read_master(endpoint, answer, certificates, readers)))
@@ -69,16 +71,19 @@ def ask_old_masters(
                         f"cannot ask the master at {endpoint} for revoked credentials: {error}; "
                         "nothing was changed. Try again, or stop that master"
                     ) from error
-    newer = [where for where, one in answers.items() if one is NotFound.OTHER_AUTHORITY]
-    return OldCluster(majority and str(old_cluster.refusal(majority)), newer, stores)
+    newer = [where for where, one in answers.items() if one is ProbeFailure.OTHER_AUTHORITY]
+    return OldCluster(majority and str(old_cluster.running_quorum_error(majority)), newer, stores)
 
 
 async def _read_master(
-    endpoint: str, found: Found, certificates: Sequence[TlsFiles], readers: Sequence[Encryption]
+    endpoint: str,
+    found: ProbedStore,
+    certificates: Sequence[TlsFiles],
+    readers: Sequence[EncryptionPolicy],
 ) -> StoreState:
-    *others, network = old_cluster.networks_of(certificates)
+    *others, network = old_cluster.build_tls_networks(certificates)
     for other in others:
-        if isinstance(await old_cluster.probe_patiently(endpoint, other), Found):
+        if isinstance(await old_cluster.probe_with_retry(endpoint, other), ProbedStore):
             network = other  # its certificate is accepted
     store = StoreClient([endpoint], network, SystemRandom(), timeout_s=old_cluster.PATIENCE_S)
     try:
@@ -89,7 +94,7 @@ async def _read_master(
 
 
 @contextmanager
-def _saved_certificate(saved: Mapping[str, bytes]) -> Iterator[list[TlsFiles]]:
+def _backup_tls_files(saved: Mapping[str, bytes]) -> Iterator[list[TlsFiles]]:
     """Yield a list with the backup's TLS certificate as temporary files, which OpenSSL needs.
 
     The list is empty if the files cannot be written, as on a full disk.
@@ -97,7 +102,7 @@ def _saved_certificate(saved: Mapping[str, bytes]) -> Iterator[list[TlsFiles]]:
     with ExitStack() as stack:
         try:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-")))
-            files = TlsFiles.of(scratch, "apiserver")
+            files = TlsFiles.for_identity(scratch, "apiserver")
             files.ca.parent.mkdir()
             for path in (files.cert, files.key, files.ca):
                 path.write_bytes(saved.get(f"pki/{path.name}", b""))

@@ -6,33 +6,44 @@ from dataclasses import dataclass, replace
 from pathlib import Path, PurePath
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine import lock
 from wherry.machine.backup import credentials, encryption
-from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
-from wherry.machine.backup.encryption import KeyFile
+from wherry.machine.backup.archive import LOG, SNAPSHOT, BackupArchive, open_archive
+from wherry.machine.backup.encryption import EncryptionConfigFile
 from wherry.machine.backup.old_masters import ask_old_masters, old_masters
-from wherry.machine.backup.restore_plan import Kept, Restored, is_outside, restored
+from wherry.machine.backup.restore_plan import (
+    KeptFromPresent,
+    RestoredFiles,
+    is_outside_data_directory,
+    plan_restored_files,
+)
 from wherry.machine.backup.to_etcd import inspect_etcd, with_saved_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.init import parse_host
 from wherry.machine.join.master_files import ENCRYPTION_FILE
 from wherry.machine.join.token_files import TOKENS
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.settings.values import Values, combine
+from wherry.machine.settings.values import Values, overlay_flags
 from wherry.machine.step_back import present, revoked, stores
-from wherry.machine.step_back.plan import Plan, plan_step_back
-from wherry.machine.step_back.state import EtcdObjects, State, StoreState, Surroundings, TargetEtcd
+from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
+from wherry.machine.step_back.state import (
+    ClusterState,
+    EtcdObjects,
+    RestoreEnvironment,
+    StoreState,
+    TargetEtcd,
+)
 from wherry.store.rpc.pin import pin_file, read_pin
 from wherry.store.tools import stopped
-from wherry.store.tools.archive import locate
-from wherry.store.tools.inspection import load
-from wherry.store.tools.rebuild import Origin
+from wherry.store.tools.archive import open_parent_directory
+from wherry.store.tools.inspection import load_snapshot
+from wherry.store.tools.rebuild import SourceState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class RestoreRequest:
     """The flags of a restore.
 
     Attributes:
@@ -56,7 +67,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Prepared:
+class PreparedRestore:
     """A restore that is ready to be written.
 
     Attributes:
@@ -65,25 +76,25 @@ class Prepared:
         writes: The revocations, for `origin` or for the objects that etcd keeps.
     """
 
-    request: Request
+    request: RestoreRequest
     directory: Path
-    plan: Plan
-    host: Host
+    plan: StepBackPlan
+    host: ClusterHost
     saved_name: str
     saved_at: int
-    target: Restored
-    origin: Origin
+    target: RestoredFiles
+    origin: SourceState
     cluster: str
     writes: Sequence[stores.Write]
 
 
-def refuse_in_use(directory: Path) -> None:
+def require_directory_unused(directory: Path) -> None:
     """Raise `ConfigError` if a command runs on `directory`, before a large store is read."""
-    if (other := lock.holder(directory)) is not None and other.pid:
-        raise ConfigError(lock.in_use(directory, other))
+    if (other := lock.current_holder(directory)) is not None and other.pid:
+        raise ConfigError(lock.in_use_message(directory, other))
 
 
-def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
+def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> PreparedRestore:
     """Return the restore of the backup `file` with its plan, which may have refusals.
 
     Raises:
@@ -94,8 +105,8 @@ def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
     contents = archive.contents
     host = parse_host(f"{request.name or contents.name}={request.address or contents.address}")
     now, own_keys = present.read_machine(directory)
-    saved_keys = encryption.saved_config(archive)
-    kept_keys = encryption.kept_config(
+    saved_keys = encryption.encryption_config_in_backup(archive)
+    kept_keys = encryption.encryption_config_to_keep(
         own_keys,
         saved_keys,
         directory,
@@ -116,11 +127,11 @@ def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
 
     readers = [keys.encryption, own_keys.encryption]
     old = ask_old_masters(directory, archive.files, readers, force=request.force)
-    etcd = _inspect_target(directory, target, origin, saved, readers)
+    etcd = _inspect_target_etcd(directory, target, origin, saved, readers)
     in_etcd = etcd.store if etcd else None
-    witnesses = _read_witnesses(archive, directory, target, [in_etcd, *old.stores], readers)
-    store = present.choose_present(witnesses, saved)
-    gone = {**now.retired, **credentials.replaced_since(archive, cluster, directory)}
+    witnesses = _read_current_stores(archive, directory, target, [in_etcd, *old.stores], readers)
+    store = present.choose_current_store(witnesses, saved)
+    gone = {**now.retired, **credentials.retired_credentials(archive, cluster, directory)}
     gone |= {key: name for each in witnesses for key, name in each.retired.items()}
 
     base = in_etcd if in_etcd and request.keeps_objects else saved
@@ -132,14 +143,14 @@ def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
         request.datastore is not None and now.flags is not None
     ):  # the owner's choice reverts nothing
         now = replace(now, flags={**_without_datastore(now.flags), **target.datastore.flags})
-    result = State(
+    result = ClusterState(
         store=left,
         flags=flags,
         credentials=held,
         static_tokens=present.parse_static_tokens(target.files.get(TOKENS, b"")),
         encryption=keys.entries,
     )
-    around = Surroundings(
+    around = RestoreEnvironment(
         majority=old.majority,
         other_authority=old.other_authority,
         etcd=etcd,
@@ -147,7 +158,7 @@ def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
         key_file=str(own_keys.path or directory / ENCRYPTION_FILE),
         revoked=revoked.keys_to_report(edits),
     )
-    return Prepared(
+    return PreparedRestore(
         request=request,
         directory=directory,
         plan=plan_step_back(replace(now, store=store, retired=gone), result, around),
@@ -161,16 +172,24 @@ def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
     )
 
 
-def _load_objects(archive: Archive, snapshot: Path | None) -> tuple[Origin, str]:
-    header, state = load(*locate(snapshot)) if snapshot else load(archive.store, SNAPSHOT)
-    if not snapshot and LOG in archive.store.names():
+def _load_objects(archive: BackupArchive, snapshot: Path | None) -> tuple[SourceState, str]:
+    header, state = (
+        load_snapshot(*open_parent_directory(snapshot))
+        if snapshot
+        else load_snapshot(archive.store, SNAPSHOT)
+    )
+    if not snapshot and LOG in archive.store.file_names():
         header = stopped.replay(state, header.cluster, archive.store, LOG)
-    return Origin(state, header.index, header.term), header.cluster
+    return SourceState(state, header.index, header.term), header.cluster
 
 
 def _choose_files(
-    archive: Archive, directory: Path, request: Request, host: Host, keys: KeyFile | None
-) -> Restored:
+    archive: BackupArchive,
+    directory: Path,
+    request: RestoreRequest,
+    host: ClusterHost,
+    keys: EncryptionConfigFile | None,
+) -> RestoredFiles:
     contents, files = archive.contents, dict(archive.files)
     if keys and keys.path:
         files.pop(contents.named.get(str(encryption.config_path(contents.flags)), ""), None)
@@ -179,25 +198,27 @@ def _choose_files(
     outside = {
         name: data
         for name, data in archive.files.items()
-        if name in files and is_outside(contents, name)
+        if name in files and is_outside_data_directory(contents, name)
     }
     if request.keep_credentials:
-        files = credentials.with_present(files, directory)
+        files = credentials.with_current_credentials(files, directory)
     datastore = request.datastore
     if datastore is None:
         datastore = read_masters(directory).datastore or None
-    return restored(
+    return plan_restored_files(
         contents,
         files,
         host,
         directory,
-        in_place=all(holds(Path("/", *PurePath(n).parts[1:]), d) for n, d in outside.items()),
+        in_place=all(
+            file_has_content(Path("/", *PurePath(n).parts[1:]), d) for n, d in outside.items()
+        ),
         old=old_masters(directory, archive.files),
-        kept=Kept(datastore, keys.flags if keys else {}, masters=request.keeps_objects),
+        kept=KeptFromPresent(datastore, keys.flags if keys else {}, masters=request.keeps_objects),
     )
 
 
-def holds(path: Path, data: bytes) -> bool:
+def file_has_content(path: Path, data: bytes) -> bool:
     """Tell whether the file `path` has exactly this content."""
     try:
         return path.is_file() and path.stat().st_size == len(data) and path.read_bytes() == data
@@ -205,21 +226,21 @@ def holds(path: Path, data: bytes) -> bool:
         return False
 
 
-def _resulting_flags(directory: Path, target: Restored) -> Values:
+def _resulting_flags(directory: Path, target: RestoredFiles) -> Values:
     """Return the flags after the restore: an installation keeps those that the backup lacks."""
-    return combine(_without_datastore(present.read_installed_flags(directory)), target.flags)
+    return overlay_flags(_without_datastore(present.read_installed_flags(directory)), target.flags)
 
 
 def _without_datastore(flags: Values) -> Values:
     return {name: value for name, value in flags.items() if name not in (ENDPOINT, *FILES)}
 
 
-def _inspect_target(
+def _inspect_target_etcd(
     directory: Path,
-    target: Restored,
-    origin: Origin,
+    target: RestoredFiles,
+    origin: SourceState,
     saved: StoreState,
-    readers: Sequence[Encryption],
+    readers: Sequence[EncryptionPolicy],
 ) -> TargetEtcd | None:
     if not target.datastore:
         return None
@@ -230,24 +251,27 @@ def _inspect_target(
         )
 
 
-def _read_witnesses(
-    archive: Archive,
+def _read_current_stores(
+    archive: BackupArchive,
     directory: Path,
-    target: Restored,
+    target: RestoredFiles,
     remote: Sequence[StoreState | None],
-    readers: Sequence[Encryption],
+    readers: Sequence[EncryptionPolicy],
 ) -> list[StoreState]:
     """Return each store that may know the present: this master's first, then the `remote` ones.
 
     Without this master's, the etcd that the backup names and copies of the store are read too.
     """
-    own_etcd, saved_etcd = read_masters(directory).datastore, Datastore.of(archive.contents.flags)
+    own_etcd, saved_etcd = (
+        read_masters(directory).datastore,
+        Datastore.from_flags(archive.contents.flags),
+    )
     is_target = bool(own_etcd) and own_etcd == target.datastore
     own = None if is_target else present.read_objects(directory, readers)
     found = [own, *remote]
     if own is None:
         found.insert(0, present.read_member(directory / "store", readers) if own_etcd else None)
-        found.append(present.read_copy(directory / "store", readers))
+        found.append(present.read_newest_store_copy(directory / "store", readers))
     if own is None and not own_etcd and saved_etcd and not target.datastore:
         files = {
             path: archive.files.get(name, b"") for path, name in archive.contents.named.items()

@@ -27,34 +27,34 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup import credentials
-from wherry.machine.backup.last_restore import note_restored
-from wherry.machine.backup.prepare import Prepared, holds
+from wherry.machine.backup.last_restore import record_restored_files
+from wherry.machine.backup.prepare import PreparedRestore, file_has_content
 from wherry.machine.backup.restore_plan import first_revision
-from wherry.machine.backup.to_etcd import mark_as_left, restore_etcd, take_over_etcd
+from wherry.machine.backup.to_etcd import mark_etcd_abandoned, restore_etcd, take_over_etcd
 from wherry.machine.data_directory import MOVE, REPLACED
 from wherry.machine.init import PRIVATE
-from wherry.machine.layout import Host
-from wherry.machine.life_cycle import Stage, begin, end, is_in
+from wherry.machine.layout import ClusterHost
+from wherry.machine.life_cycle import Stage, begin_stage, end_stage, is_in_stage
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.rotation.files import RECORD
-from wherry.machine.settings.files import adopt, settings_file
-from wherry.machine.step_back.plan import Effect, Topic
+from wherry.machine.settings.files import adopt_machine_yaml, settings_file
+from wherry.machine.step_back.plan import PlanEffect, PlanTopic
 from wherry.machine.step_back.report import format_rotations, raise_refusal
 from wherry.machine.step_back.stores import apply_writes
 from wherry.process.files import atomic_write, sync_directory
-from wherry.store.etcd.record import Record
+from wherry.store.etcd.record import ClusterRecord
 from wherry.store.members import membership
 from wherry.store.rpc.pin import pin_file, write_pin
 from wherry.store.tools import rebuild
-from wherry.store.tools.files import held
+from wherry.store.tools.files import lock_directory
 
 _CA: Final = "pki/ca.crt"
 _TAKEN_OVER: Final = "etcd keeps its objects: only keys and settings are those of the backup."
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class RestoreOutcome:
     """The result of a restore.
 
     Attributes:
@@ -65,14 +65,14 @@ class Outcome:
         kept: Directories with the files that were replaced.
     """
 
-    host: Host
+    host: ClusterHost
     keys: int
     saved_at: int
     notes: Sequence[str]
     kept: Sequence[Path]
 
 
-def perform_restore(prepared: Prepared) -> Outcome:
+def perform_restore(prepared: PreparedRestore) -> RestoreOutcome:
     """Write a prepared restore.
 
     Raises:
@@ -82,34 +82,34 @@ def perform_restore(prepared: Prepared) -> Outcome:
     raise_refusal(prepared.plan, force=request.force)
     outdated = credentials.OUTDATED if request.keep_credentials else ()
     apply_writes(prepared.origin.state, [*prepared.writes, *outdated])
-    with lock.locked(directory, "wherry restore"):
+    with lock.lock_data_directory(directory, "wherry restore"):
         try:
-            keys, kept, moved = _replace(prepared)
+            keys, kept, moved = _replace_store_and_files(prepared)
         except OSError as error:
             why = os.strerror(error.errno) if error.errno else error
             raise ConfigError(
                 f"cannot restore to {directory}: {why}; no existing data is lost: check the "
                 "disk, and run 'wherry restore' again"
             ) from error
-    revived = prepared.plan.names(Effect.ACCESS_RETURNS, Topic.CREDENTIAL)
+    revived = prepared.plan.affected_names(PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL)
     notes = (
         *([_TAKEN_OVER] if request.keeps_objects else []),
         *prepared.target.notes,
         *(f"Settings: {note}." for note in moved),
-        *_about_address(host),
-        _about_credentials(revived, kept=request.keep_credentials),
+        *_address_warnings(host),
+        _credentials_note(revived, kept=request.keep_credentials),
     )
-    return Outcome(host, keys, prepared.saved_at, notes, kept)
+    return RestoreOutcome(host, keys, prepared.saved_at, notes, kept)
 
 
-def _replace(prepared: Prepared) -> tuple[int, list[Path], Sequence[str]]:
+def _replace_store_and_files(prepared: PreparedRestore) -> tuple[int, list[Path], Sequence[str]]:
     """Replace the store and the files in the directory with those of the backup.
 
     Return the number of keys, the directories to which the old files and the old store were moved,
     and the notes about settings. These are steps 2 to 7 of the module's docstring.
     """
     directory, target, origin = prepared.directory, prepared.target, prepared.origin
-    keys = origin.state.live_count
+    keys = origin.state.live_key_count
     store = directory / "store"
     for path in (store, *(directory / name for name in REPLACED)):
         if path.is_mount():
@@ -119,22 +119,22 @@ def _replace(prepared: Prepared) -> tuple[int, list[Path], Sequence[str]]:
             )
     with ExitStack() as stack:
         if store.is_dir():
-            stack.enter_context(held(store))
-        intact = store.exists() and not is_in(directory, Stage.RESTORING)
-        begin(directory, Stage.RESTORING)
+            stack.enter_context(lock_directory(store))
+        intact = store.exists() and not is_in_stage(directory, Stage.RESTORING)
+        begin_stage(directory, Stage.RESTORING)
         building = directory / "store.restoring"
         cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
         try:
             if not target.datastore:
-                _build(building, origin, prepared.host, target.peer_port, cluster)
+                _build_store(building, origin, prepared.host, target.peer_port, cluster)
         except BaseException:
-            rebuild.clear(building)
+            rebuild.remove_partial_directory(building)
             if intact:  # a directory without a store stays marked: `up` would begin a cluster
-                end(directory, Stage.RESTORING)
+                end_stage(directory, Stage.RESTORING)
             raise
         if (former := read_masters(directory).datastore) and former != target.datastore:
-            asyncio.run(mark_as_left(former))
-        aside, old_store = _free_names(directory)
+            asyncio.run(mark_etcd_abandoned(former))
+        aside, old_store = _unused_aside_paths(directory)
         _put_files(directory, target.files, aside, keep_pki=prepared.request.keep_credentials)
         if target.datastore and store.exists():
             store.rename(old_store)
@@ -144,34 +144,38 @@ def _replace(prepared: Prepared) -> tuple[int, list[Path], Sequence[str]]:
                 take_over_etcd(target.datastore, cluster, prepared.writes, prepared.saved_name)
             )
         elif target.datastore:
-            _make(aside)
+            _make_private_directory(aside)
             offset = first_revision(origin.state.revision, SystemClock().now())
-            record = Record(cluster, offset, prepared.cluster)
+            record = ClusterRecord(cluster, offset, prepared.cluster)
             asyncio.run(restore_etcd(target.datastore, origin.state, record, aside / "etcd.snap"))
         else:
-            rebuild.exchange(building, store, old_store)
+            rebuild.swap_directories(building, store, old_store)
         (directory / MOVE).unlink(missing_ok=True)
         write_pin(pin_file(directory / "store.sock"), cluster)
-    begin(directory, Stage.RESTORED)
+    begin_stage(directory, Stage.RESTORED)
     if (settings := settings_file(directory)).parent != directory:
-        _make(aside)
+        _make_private_directory(aside)
         atomic_write(aside / settings.name, settings.read_bytes(), mode=PRIVATE)
-    notes = adopt(directory)
-    end(directory, Stage.RESTORING)
+    notes = adopt_machine_yaml(directory)
+    end_stage(directory, Stage.RESTORING)
     kept = [path for path in (aside, old_store) if path.exists() and any(path.iterdir())]
     return keys, kept, notes
 
 
-def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int, cluster: str) -> None:
-    members = membership.initial(cluster, [host.name], [at(host.address, peer_port)])
+def _build_store(
+    path: Path, origin: rebuild.SourceState, host: ClusterHost, peer_port: int, cluster: str
+) -> None:
+    members = membership.initial_configuration(
+        cluster, [host.name], [join_host_port(host.address, peer_port)]
+    )
     revision = origin.state.revision
     bump = first_revision(revision, SystemClock().now()) - revision
-    rebuild.build(
-        path, origin, host.name, rebuild.Founding(cluster, members), bump=bump, fresh=False
+    rebuild.build_directory(
+        path, origin, host.name, rebuild.NewClusterConfig(cluster, members), bump=bump, fresh=False
     )
 
 
-def _free_names(directory: Path) -> tuple[Path, Path]:
+def _unused_aside_paths(directory: Path) -> tuple[Path, Path]:
     """Return unused paths for the replaced files and for the replaced store.
 
     The second begins with `store`, because `wherry secrets-encrypt` searches every `store*`.
@@ -185,35 +189,37 @@ def _free_names(directory: Path) -> tuple[Path, Path]:
 
 def _put_files(directory: Path, files: Mapping[str, bytes], aside: Path, *, keep_pki: bool) -> None:
     # The history goes on with a gap, unless it is another cluster's or on a disk of its own.
-    same = holds(directory / _CA, files.get(_CA, b"")) or (directory / "history").is_mount()
+    same = (
+        file_has_content(directory / _CA, files.get(_CA, b"")) or (directory / "history").is_mount()
+    )
     for name in REPLACED if same else ("history", *REPLACED):
         if name == "pki" and keep_pki:  # the run after a kill needs it in its place
             (directory / RECORD).unlink(missing_ok=True)
         elif (directory / name).exists():
-            _make(aside)
+            _make_private_directory(aside)
             (directory / name).rename(aside / name)
             sync_directory(aside)
-    note_restored(directory, [name for name in files if not (directory / name).exists()])
+    record_restored_files(directory, [name for name in files if not (directory / name).exists()])
     for name, data in files.items():
         path = directory / name
-        if holds(path, data):
+        if file_has_content(path, data):
             continue
         if path.exists():  # copied: agent/ may be on another disk
-            _make((aside / name).parent)
+            _make_private_directory((aside / name).parent)
             atomic_write(aside / name, path.read_bytes(), mode=PRIVATE)
-        _make(path.parent)
+        _make_private_directory(path.parent)
         atomic_write(path, data, mode=0o644 if name.endswith(".crt") else PRIVATE)
 
 
-def _make(path: Path) -> None:
+def _make_private_directory(path: Path) -> None:
     """Create the directory `path` and its missing parents with mode 0700, and sync them to disk."""
     if not path.is_dir():
-        _make(path.parent)
+        _make_private_directory(path.parent)
         path.mkdir(mode=0o700)
         sync_directory(path.parent)
 
 
-def _about_credentials(revived: list[str], *, kept: bool) -> str:
+def _credentials_note(revived: list[str], *, kept: bool) -> str:
     if kept:
         return (
             "It keeps this master's keys and tokens. The tokens of 'wherry token create' are "
@@ -227,7 +233,7 @@ def _about_credentials(revived: list[str], *, kept: bool) -> str:
     return "It has the keys and tokens of that time: repeat any 'wherry rotate' that you ran since."
 
 
-def _about_address(host: Host) -> list[str]:
+def _address_warnings(host: ClusterHost) -> list[str]:
     with socket.socket(socket.AF_INET6 if ":" in host.address else socket.AF_INET) as attempt:
         try:
             attempt.bind((host.address, 0))

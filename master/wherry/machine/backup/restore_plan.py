@@ -11,13 +11,13 @@ import yaml
 
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
-from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, LastStart
+from wherry.machine.backup.contents import LAST_START, OUTSIDE, BackupContents, LastStart
 from wherry.machine.data_directory import FORMER_MASTERS, RESERVED
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.settings.values import Values, combine
+from wherry.machine.settings.values import Values, overlay_flags
 
 _LEAST_BUMP: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = ("ipv6-address", "extra-bind-address")
@@ -28,7 +28,7 @@ _HEAD: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoredFiles:
     """The files to restore by their name in the data directory, and notes for the administrator."""
 
     files: Mapping[str, bytes]
@@ -40,7 +40,7 @@ class Restored:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class KeptFromPresent:
     """What a restore does not take from the backup.
 
     Attributes:
@@ -65,7 +65,7 @@ def first_revision(saved: int, now_s: float) -> int:
     return max(saved + _LEAST_BUMP, int(now_s) * 1_000_000)
 
 
-def is_outside(saved: Contents, name: str) -> bool:
+def is_outside_data_directory(saved: BackupContents, name: str) -> bool:
     """Tell whether the archive's file `name` was saved from outside the data directory."""
     return any(
         known == f"{OUTSIDE}{path}" and PurePath(name).is_relative_to(known)
@@ -73,16 +73,16 @@ def is_outside(saved: Contents, name: str) -> bool:
     )
 
 
-def restored(
-    saved: Contents,
+def plan_restored_files(
+    saved: BackupContents,
     files: Mapping[str, bytes],
-    host: Host,
+    host: ClusterHost,
     directory: PurePath,
     *,
     in_place: bool,
     old: ClusterFile | None = None,
-    kept: Kept | None = None,
-) -> Restored:
+    kept: KeptFromPresent | None = None,
+) -> RestoredFiles:
     """Return the files to write so that a backup becomes the data directory of a single master.
 
     Args:
@@ -102,17 +102,23 @@ def restored(
         reserved = any(map(PurePath(name).is_relative_to, RESERVED))
         if reserved or any(str(up) in files for up in PurePath(name).parents):
             raise ConfigError(f"the archive holds {name!r}, which 'wherry backup' never saves")
-    outside = {path: name for path, name in saved.named.items() if is_outside(saved, name)}
+    outside = {
+        path: name for path, name in saved.named.items() if is_outside_data_directory(saved, name)
+    }
     copies = {} if in_place else {path: str(directory / name) for path, name in outside.items()}
     moves = {saved.directory: str(directory), **copies}
-    found = {n: data for n, data in files.items() if not (in_place and is_outside(saved, n))}
+    found = {
+        n: data
+        for n, data in files.items()
+        if not (in_place and is_outside_data_directory(saved, n))
+    }
     for name in found.keys() & saved.referring:
-        text = _moved(found[name].decode(errors="surrogateescape"), moves)
+        text = _replace_moved_paths(found[name].decode(errors="surrogateescape"), moves)
         found[name] = text.encode(errors="surrogateescape")
-    kept = kept or Kept()
-    flags = combine(_flags(saved, host, moves), kept.flags)
+    kept = kept or KeptFromPresent()
+    flags = overlay_flags(_restored_flags(saved, host, moves), kept.flags)
     before = parse_cluster_file(files.get(cluster_file.FILE_NAME, b"")) or ClusterFile(())
-    datastore = Datastore.of(flags) if kept.datastore is None else kept.datastore
+    datastore = Datastore.from_flags(flags) if kept.datastore is None else kept.datastore
     flags = {**{k: v for k, v in flags.items() if k not in (ENDPOINT, *FILES)}, **datastore.flags}
     shared = {k: v for k, v in before.flags.items() if k not in (ENDPOINT, *FILES)}
     cluster = ClusterFile((host,), {**shared, **datastore.flags})
@@ -130,32 +136,32 @@ def restored(
         for path, copy in copies.items()
         if outside[path] in written
     ]
-    notes += _notes(saved, files, host, cluster if kept.masters else before)
-    return Restored(
+    notes += _restore_notes(saved, files, host, cluster if kept.masters else before)
+    return RestoredFiles(
         found, cluster.ports["peer"], tuple(notes), datastore, flags, cluster.ports["secure"]
     )
 
 
-def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Values:
+def _restored_flags(saved: BackupContents, host: ClusterHost, moves: Mapping[str, str]) -> Values:
     flags: Values = {}
     for flag, value in saved.flags.items():
         if flag in _NOT_CARRIED or (flag in _OF_THE_MACHINE and host.address != saved.address):
             continue
         if isinstance(value, list):
-            flags[flag] = [_moved(each, moves) for each in value]
+            flags[flag] = [_replace_moved_paths(each, moves) for each in value]
         else:
-            flags[flag] = _moved(value, moves) if isinstance(value, str) else value
+            flags[flag] = _replace_moved_paths(value, moves) if isinstance(value, str) else value
     return {**flags, "name": host.name, "address": host.address}
 
 
-def _moved(text: str, moves: Mapping[str, str]) -> str:
+def _replace_moved_paths(text: str, moves: Mapping[str, str]) -> str:
     """Replace each old path of `moves` in `text` with its new path, also as a directory prefix."""
     paths = "|".join(map(re.escape, sorted(moves, key=len, reverse=True)))
     return re.sub(rf"(?<![\w./-])({paths})(?![\w.-])", lambda found: moves[found[1]], text)
 
 
-def _notes(
-    saved: Contents, files: Mapping[str, bytes], host: Host, before: ClusterFile
+def _restore_notes(
+    saved: BackupContents, files: Mapping[str, bytes], host: ClusterHost, before: ClusterFile
 ) -> list[str]:
     notes = []
     if others := [

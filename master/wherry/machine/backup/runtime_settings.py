@@ -8,11 +8,11 @@ from pathlib import Path
 
 from wherry.machine.backup.contents import OUTSIDE
 from wherry.machine.install import paths, steps
-from wherry.machine.life_cycle import Stage, is_in
-from wherry.machine.settings.flags import Settings
+from wherry.machine.life_cycle import Stage, is_in_stage
+from wherry.machine.settings.flags import MachineSettings
 
 
-def to_save(settings: Settings) -> list[Path]:
+def settings_to_back_up(settings: MachineSettings) -> list[Path]:
     """Return the containerd settings to back up; [] unless the machine runs Wherry's containerd."""
     if settings.runtime_endpoint != paths.OWN_ENDPOINT:
         return []
@@ -20,14 +20,14 @@ def to_save(settings: Settings) -> list[Path]:
     return [path for path in places if path.exists()]
 
 
-def put_back(directory: Path) -> list[steps.Step]:
+def restore_settings_steps(directory: Path) -> list[steps.Step]:
     """Return the install steps that copy restored containerd settings which this machine lacks.
 
     There are steps only between `wherry restore` and the next start. `containerd.toml` is not
     copied: it has the old machine's paths and cgroup driver.
     """
     found: list[steps.Step] = []
-    if not is_in(directory, Stage.RESTORED):
+    if not is_in_stage(directory, Stage.RESTORED):
         return found
     for folder in (paths.CERTS, paths.DROP_INS):
         saved = directory / f"{OUTSIDE}{folder}"
@@ -36,7 +36,9 @@ def put_back(directory: Path) -> list[steps.Step]:
             if not path.is_file() or place.exists():
                 continue
             if place == paths.MIRROR:  # recorded as Wherry's, so that --registry-mirror changes it
-                found.append(steps.Write(place, path.read_text(errors="replace"), 0o600))
+                found.append(steps.WriteFile(place, path.read_text(errors="replace"), 0o600))
             else:
-                found.append(steps.Run(("install", "-D", "--mode=600", str(path), str(place))))
+                found.append(
+                    steps.RunCommand(("install", "-D", "--mode=600", str(path), str(place)))
+                )
     return found

@@ -16,14 +16,14 @@ from msgspec.structs import replace
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
-from wherry.machine.backup.contents import Contents
-from wherry.machine.backup.files import Collection
+from wherry.machine.backup.contents import BackupContents
+from wherry.machine.backup.files import BackupFileCollection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start import cluster_id, has_objects, read_order
+from wherry.machine.datastore.start import cluster_id, has_store, read_move_order
 from wherry.machine.directory import service_of
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
@@ -33,24 +33,26 @@ from wherry.machine.masters.cluster_file import (
 )
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.remedy import Stop
-from wherry.machine.settings.last_start import known_start, last_settings, read_last_start
-from wherry.pki.request import belongs
+from wherry.machine.remedy import StopMachine
+from wherry.machine.settings.last_start import last_known_start, last_settings, read_last_start
+from wherry.pki.request import matches_private_key
 from wherry.process.config_file import Warn
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.tools import archive
 from wherry.store.tools.files import in_use
-from wherry.store.tools.stopped import Stopped
+from wherry.store.tools.stopped import StoppedMember
 
 _Parts = dict[str, AsyncIterator[bytes]]
 _IDENTITY: Final = ("pki/ca.crt", "pki/sa.key")
 _ENCRYPTED: Final = b"k8s:enc:aes"
 
 
-def save(file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn) -> Contents:
+def save_backup(
+    file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn
+) -> BackupContents:
     """Write the backup of the master in `directory` to `file`, and return its table of contents.
 
     Args:
@@ -64,13 +66,13 @@ def save(file: Path, directory: Path, include: Sequence[Path], now_s: int, warn:
         ConfigError: `directory` is no master's, or `file` cannot be written.
         UnavailableError: the store runs and does not answer.
     """
-    _keep_other_clusters(file, directory, warn)
+    _keep_other_cluster_backup(file, directory, warn)
     contents = write_backup(file, directory, include, now_s, warn)
     write_last_backup(directory, LastBackup(str(file), now_s))
     return contents
 
 
-def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
+def _keep_other_cluster_backup(file: Path, directory: Path, warn: Warn) -> None:
     """Rename `file` if it is a backup of another cluster than that in `directory`.
 
     A machine that was installed anew under its old host name would otherwise replace the lost
@@ -78,7 +80,7 @@ def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
     since `wherry rotate` replaces one at a time.
     """
     try:
-        if not file.is_file() or not has_objects(directory):
+        if not file.is_file() or not has_store(directory):
             return
         ours = {name: (directory / name).read_bytes() for name in _IDENTITY}
         with open_archive(file) as older:
@@ -102,16 +104,16 @@ def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
 
 def write_backup(
     file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn
-) -> Contents:
-    """Write a backup archive as `save` does, but do not record it for `wherry status`.
+) -> BackupContents:
+    """Write a backup archive as `save_backup` does, but do not record it for `wherry status`.
 
     This is for callers whose `file` may be temporary.
     """
     try:
         check_master(directory)
-        _check_target(file, directory)
-        found = _collect(file, directory, include, warn)
-        return asyncio.run(_write(file, directory, found, now_s, warn))
+        _check_output_file(file, directory)
+        found = _collect_files(file, directory, include, warn)
+        return asyncio.run(_write_store_and_files(file, directory, found, now_s, warn))
     except OSError as error:
         raise ConfigError(
             f"cannot read {error.filename or directory}: {error.strerror}; run this as the user "
@@ -122,16 +124,16 @@ def write_backup(
 def check_master(directory: Path) -> None:
     """Raise `ConfigError` if `directory` has no store, or a restore into it is unfinished."""
     refuse_unusable(directory)
-    if (order := read_order(directory)) and order.stop:
+    if (order := read_move_order(directory)) and order.stop:
         raise ConfigError("the cluster is moving to etcd: try again when 'wherry status' is OK")
-    if not has_objects(directory):
+    if not has_store(directory):
         raise ConfigError(
             f"{directory} has no store: run this on a master, with the --data-dir of its "
             "'wherry up' (nodes and --ephemeral clusters have nothing to save)"
         )
 
 
-def _check_target(file: Path, directory: Path) -> None:
+def _check_output_file(file: Path, directory: Path) -> None:
     if file.exists() and not file.is_file():
         raise ConfigError(f"{file} is not a regular file: name a file, and copy that afterwards")
     for name in ("store", "pki", "manifests"):
@@ -139,12 +141,14 @@ def _check_target(file: Path, directory: Path) -> None:
             raise ConfigError(f"{file} would be inside the master's {name}/: choose another place")
 
 
-def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -> Collection:
-    start, etcd = known_start(directory), read_masters(directory).datastore.flags
-    found = Collection(directory, replace(start, flags={**start.flags, **etcd}))
+def _collect_files(
+    file: Path, directory: Path, include: Sequence[Path], warn: Warn
+) -> BackupFileCollection:
+    start, etcd = last_known_start(directory), read_masters(directory).datastore.flags
+    found = BackupFileCollection(directory, replace(start, flags={**start.flags, **etcd}))
     for path in include:
         found.add(path.resolve(), ", which --include names")
-    for path in runtime_settings.to_save(last_settings(directory)):
+    for path in runtime_settings.settings_to_back_up(last_settings(directory)):
         found.add(path, ", which holds settings of containerd")
         del found.named[str(path)]  # no restore points the agent's flag at the copy
     _check_keys(directory, found.files, warn)
@@ -153,19 +157,19 @@ def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -
     return found
 
 
-async def _write(
-    file: Path, directory: Path, found: Collection, now_s: int, warn: Warn
-) -> Contents:
+async def _write_store_and_files(
+    file: Path, directory: Path, found: BackupFileCollection, now_s: int, warn: Warn
+) -> BackupContents:
     files = found.files
     if datastore := read_masters(directory).datastore:
-        name, parts = last_settings(directory).name, {SNAPSHOT: _of_etcd(datastore, directory)}
+        name, parts = last_settings(directory).name, {SNAPSHOT: _export_etcd(datastore, directory)}
     elif in_use(directory / "store"):
-        name, masters, parts = await _running(directory, file, warn)
+        name, masters, parts = await _read_running_store(directory, file, warn)
         files = _with_masters(files, masters)
     else:
-        name, parts = _stopped(directory, warn)
+        name, parts = _read_stopped_store(directory, warn)
     addresses = {master.name: master.address for master in read_masters(directory).masters}
-    contents = Contents(
+    contents = BackupContents(
         release=importlib.metadata.version("wherry"),
         saved_at=now_s,
         name=name,
@@ -183,7 +187,10 @@ async def _write(
         )
     encrypted: set[str] = set()
     if not any(b"EncryptionConfiguration" in data for data in found.files.values()):
-        parts = {name: _noting(pieces, name, encrypted) for name, pieces in parts.items()}
+        parts = {
+            name: _detect_encrypted_objects(pieces, name, encrypted)
+            for name, pieces in parts.items()
+        }
     await write_archive(file, contents, files, parts)
     if encrypted:
         warn(
@@ -193,7 +200,7 @@ async def _write(
     return contents
 
 
-def _with_masters(files: dict[str, bytes], masters: Sequence[Host]) -> dict[str, bytes]:
+def _with_masters(files: dict[str, bytes], masters: Sequence[ClusterHost]) -> dict[str, bytes]:
     """Return `files` with the `masters` added that its `cluster.yaml` does not list yet.
 
     That file follows the store with a delay, and a restore asks only the masters that it lists.
@@ -217,23 +224,23 @@ def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None
             raise ConfigError(f"{directory / name} is missing or empty: copy it from a backup")
     if "pki/ca.key" not in files:
         warn(f"{directory / 'pki/ca.key'} is not here: a restore needs it, keep a copy of it")
-    elif not belongs(files["pki/ca.crt"], files["pki/ca.key"]):
+    elif not matches_private_key(files["pki/ca.crt"], files["pki/ca.key"]):
         raise ConfigError(
             f"{directory / 'pki/ca.crt'} and ca.key are damaged or do not belong together: copy "
             "them from a backup"
         )
 
 
-async def _of_etcd(datastore: Datastore, directory: Path) -> AsyncIterator[bytes]:
-    async with keys.opened(datastore, cluster := cluster_id(directory)) as etcd:
-        async for piece in keys.export(etcd, cluster):
+async def _export_etcd(datastore: Datastore, directory: Path) -> AsyncIterator[bytes]:
+    async with keys.open_etcd(datastore, cluster := cluster_id(directory)) as etcd:
+        async for piece in keys.export_snapshot(etcd, cluster):
             yield piece
 
 
-def _stopped(directory: Path, warn: Warn) -> tuple[str, _Parts]:
+def _read_stopped_store(directory: Path, warn: Warn) -> tuple[str, _Parts]:
     """Return a stopped store member's name, and byte streams of its snapshot and Raft log."""
     try:
-        store = Stopped(directory / "store")
+        store = StoppedMember(directory / "store")
     except CorruptError as error:
         raise ConfigError(
             f"cannot save the store: {error}; back up another master, or restore an earlier backup "
@@ -241,10 +248,13 @@ def _stopped(directory: Path, warn: Warn) -> tuple[str, _Parts]:
         ) from error
     if len(read_masters(directory).masters) > 1:
         warn("this master is stopped: the backup lacks what the others have written since")
-    return store.member, {SNAPSHOT: _stream(store.snapshot()), LOG: _stream(store.log())}
+    return store.member, {
+        SNAPSHOT: _stream_store_pieces(store.stream_snapshot()),
+        LOG: _stream_store_pieces(store.stream_log()),
+    }
 
 
-async def _stream(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def _stream_store_pieces(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
     try:
         for piece in pieces:
             yield piece
@@ -252,9 +262,11 @@ async def _stream(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
         raise ConfigError(f"cannot read the store: {error}; no older backup changed") from error
 
 
-async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, Sequence[Host], _Parts]:
+async def _read_running_store(
+    directory: Path, file: Path, warn: Warn
+) -> tuple[str, Sequence[ClusterHost], _Parts]:
     """Return the running store member's name, the masters that it knows, and its snapshot."""
-    endpoint, network, rng = f"unix://{directory / 'store.sock'}", Sockets(), SystemRandom()
+    endpoint, network, rng = f"unix://{directory / 'store.sock'}", SocketNetwork(), SystemRandom()
     client = StoreClient([endpoint], network, rng)
     try:
         name = (await client.status()).name
@@ -262,20 +274,20 @@ async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, Sequen
     except UnavailableError as error:
         raise UnavailableError(
             f"the store of {directory} runs and does not answer ({error}): try again when it has "
-            f"started, or {Stop(service_of(directory))} first"
+            f"started, or {StopMachine(service_of(directory))} first"
         ) from error
     finally:
         await client.close()
     if not await archive.is_current(endpoint, network, rng):
         warn("the masters have no quorum: the backup may lack what others acknowledged")
-    pieces = archive.fetch(endpoint, network)
+    pieces = archive.fetch_snapshot(endpoint, network)
     with suppress(FileNotFoundError):  # `write_archive` says so
         if file.parent.stat().st_dev == (directory / "store").stat().st_dev:
-            pieces = _leaving_room(pieces, file)
+            pieces = _guard_disk_space(pieces, file)
     return name, masters, {SNAPSHOT: pieces}
 
 
-async def _leaving_room(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterator[bytes]:
+async def _guard_disk_space(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterator[bytes]:
     """Yield `pieces` while the disk that `file` shares with the store has enough space.
 
     Raise `ConfigError` before the store would lack room for its next log segment and snapshot.
@@ -291,7 +303,7 @@ async def _leaving_room(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterat
         yield piece
 
 
-async def _noting(
+async def _detect_encrypted_objects(
     pieces: AsyncIterator[bytes], name: str, encrypted: set[str]
 ) -> AsyncIterator[bytes]:
     """Yield `pieces` unchanged; add `name` to `encrypted` if one contains an encrypted object."""

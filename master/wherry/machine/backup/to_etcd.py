@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine.datastore import keys, room
 from wherry.machine.datastore.flags import FILES, Datastore
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.step_back.state import StoreState, TargetEtcd
 from wherry.machine.step_back.stores import Write, live_keys, read_store
-from wherry.store.etcd.record import Record
+from wherry.store.etcd.record import ClusterRecord
 from wherry.store.kv import KeyValue, NoSpaceError, Put, Range, Store, prefix_end
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.tools.archive import save
@@ -36,14 +36,14 @@ def with_saved_files(
             if (data := files.get(flags[flag].removeprefix(f"{directory}/"))) is not None:
                 flags[flag] = f"{scratch}/{flag}"
                 Path(flags[flag]).write_bytes(data)
-        yield Datastore.of(flags)
+        yield Datastore.from_flags(flags)
 
 
 async def inspect_etcd(
     datastore: Datastore,
     state: MvccState,
     saved: StoreState,
-    readers: Sequence[Encryption],
+    readers: Sequence[EncryptionPolicy],
     *,
     own: str,
     port: int,
@@ -62,9 +62,9 @@ async def inspect_etcd(
         ConfigError: etcd does not answer.
     """
     try:
-        async with keys.opened(datastore) as etcd:
+        async with keys.open_etcd(datastore) as etcd:
             found, store = await keys.read_record(etcd), None
-            serving = await _serving(etcd, port)
+            serving = await _live_api_servers(etcd, port)
             if found is not None and found.id:
                 store = await read_store(etcd, readers, found.id, "etcd")
     except ConfigError as error:
@@ -79,18 +79,18 @@ async def inspect_etcd(
         is_same_cluster=is_same,
         is_foreign=not is_ours,
         serving=serving,
-        room=await room.ask_room(datastore, room.estimate_bytes(live_keys(state))),
+        room=await room.query_quota_and_alarm(datastore, room.estimate_bytes(live_keys(state))),
     )
 
 
-async def _serving(etcd: Store, port: int) -> list[str]:
+async def _live_api_servers(etcd: Store, port: int) -> list[str]:
     """Return the API servers that listen on `port`, or go on renewing their leases in etcd."""
     listening = []
     for host in await keys.read_hosts(etcd):
         with suppress(OSError):
             async with asyncio.timeout(_ANSWER_S):
                 (await asyncio.open_connection(host.address, port))[1].transport.abort()
-            listening.append(at(host.address, port))
+            listening.append(join_host_port(host.address, port))
     for _ in range(0 if listening else _LEASE_S):  # those of masters that have just stopped
         if not (await etcd.range(_LEASES)).kvs:
             break
@@ -100,19 +100,24 @@ async def _serving(etcd: Store, port: int) -> list[str]:
 
 
 async def restore_etcd(
-    datastore: Datastore, state: MvccState, record: Record, before: Path
+    datastore: Datastore, state: MvccState, record: ClusterRecord, before: Path
 ) -> None:
     """Save etcd's keys as the snapshot `before`, and replace them with those of `state`."""
 
-    async def saved() -> AsyncIterator[list[KeyValue]]:
-        yield keys.of_cluster(live_keys(state))
+    async def backup_key_pages() -> AsyncIterator[list[KeyValue]]:
+        yield keys.filter_cluster_keys(live_keys(state))
 
-    async with keys.opened(datastore) as etcd:
+    async with keys.open_etcd(datastore) as etcd:
         found = await keys.read_record(etcd)
         if found is not None and (found.id or not found.source):  # not the half of a restore
-            await save(before, keys.export(etcd, found.id or record.source))
+            await save(before, keys.export_snapshot(etcd, found.id or record.source))
         try:
-            await keys.fill(etcd, saved(), record, partial(room.free_room, datastore, etcd))
+            await keys.replace_all_keys(
+                etcd,
+                backup_key_pages(),
+                record,
+                partial(room.compact_and_defragment, datastore, etcd),
+            )
         except NoSpaceError as error:
             raise ConfigError(
                 f"the restore was interrupted ({error}): raise --quota-backend-bytes on every "
@@ -121,10 +126,10 @@ async def restore_etcd(
             ) from error
 
 
-async def mark_as_left(datastore: Datastore) -> None:
+async def mark_etcd_abandoned(datastore: Datastore) -> None:
     """Tell later plans that this etcd's objects are an old copy. A broken etcd is left all the same."""
     with suppress(WherryError):
-        async with keys.opened(datastore) as etcd:
+        async with keys.open_etcd(datastore) as etcd:
             if await keys.read_record(etcd):
                 await etcd.txn((), [Put(keys.LEFT, b"")])
 
@@ -133,7 +138,7 @@ async def take_over_etcd(
     datastore: Datastore, cluster: str, writes: Sequence[Write], replaced: str
 ) -> int:
     """Apply `writes`, and take the master `replaced` off etcd's list; return the number of keys."""
-    async with keys.opened(datastore, cluster) as etcd:
+    async with keys.open_etcd(datastore, cluster) as etcd:
         for write in writes:
             await etcd.txn((), [write])
         await keys.remove_host(etcd, replaced)

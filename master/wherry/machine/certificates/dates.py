@@ -14,7 +14,7 @@ from wherry.pki.request import validity
 SET_CLOCK: Final = "if the clock is wrong, set it ('timedatectl')"
 
 
-def span(certificates: Iterable[bytes]) -> tuple[float, float]:
+def validity_period(certificates: Iterable[bytes]) -> tuple[float, float]:
     """Return the period (begin, end) in epoch seconds in which all PEM certificates are valid.
 
     Certificates that cannot be parsed are ignored.
@@ -29,7 +29,7 @@ def span(certificates: Iterable[bytes]) -> tuple[float, float]:
     return begin_s, end_s
 
 
-def mismatch(certificates: Iterable[bytes], now_s: float, whose: str = "") -> str:
+def validity_problem(certificates: Iterable[bytes], now_s: float, whose: str = "") -> str:
     """Return a message if `now_s` is outside the certificates' validity period, else "".
 
     Args:
@@ -37,7 +37,7 @@ def mismatch(certificates: Iterable[bytes], now_s: float, whose: str = "") -> st
         now_s: What the clock shows.
         whose: Follows "the certificates", as " of the API server at 10.0.0.1".
     """
-    begin_s, end_s = span(certificates)
+    begin_s, end_s = validity_period(certificates)
     shows = f"the clock shows {format_time(now_s)}, the certificates{whose}"
     if now_s < begin_s:
         return f"{shows} begin at {format_time(begin_s)}"

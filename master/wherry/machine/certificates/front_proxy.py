@@ -10,7 +10,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.certificates.pairs import PRIVATE, Pairs
+from wherry.machine.certificates.pairs import PRIVATE, KeyPairFiles
 from wherry.pki.certificates import CA_BACKDATE_DAYS, CA_DAYS, create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.process.files import atomic_write
@@ -26,9 +26,9 @@ def ensure_front_proxy(pki: Path, *, now_s: float) -> bool:
     Returns:
         False if the directory cannot be written: the master then runs without them.
     """
-    pairs, subject = Pairs(pki), Subject(_CLIENT)
+    pairs, subject = KeyPairFiles(pki), Subject(_CLIENT)
     try:
-        if pairs.good(_CLIENT, subject, pairs.read(_CA), now_s=now_s):
+        if pairs.is_valid(_CLIENT, subject, pairs.read(_CA), now_s=now_s):
             return True
         ca = create_ca(_CA, now_s=now_s)
         begin_s = now_s - CA_BACKDATE_DAYS * 86_400

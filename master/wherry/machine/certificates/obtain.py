@@ -24,7 +24,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, Kind
 from wherry.client.backoff import Backoff
 from wherry.pki.node import SIGNER, usages
-from wherry.pki.request import belongs, create_request, request_name
+from wherry.pki.request import create_request, matches_private_key, request_name
 from wherry.pki.subject import Subject
 
 TIMEOUT_S: Final = 120.0
@@ -38,7 +38,7 @@ PASSING = (
 """Answers of a master that is shutting down, after which the request is repeated."""
 
 
-class Objects(Protocol):
+class CreateGetApi(Protocol):
     """The `get` and `create` calls of `wherry.client.api.Api`, which joining and CSRs need."""
 
     async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
@@ -50,8 +50,8 @@ class Objects(Protocol):
         ...
 
 
-async def obtain(
-    api: Objects,
+async def obtain_certificate(
+    api: CreateGetApi,
     subject: Subject,
     key: bytes,
     *,
@@ -75,18 +75,18 @@ async def obtain(
         StatusError: the user may not create or read the request.
     """
     name = request_name(key, subject, requester)
-    body = _body(name, subject, key)
+    body = _csr_body(name, subject, key)
     backoff = Backoff(rng, first_s=0.1, most_s=2.0)
     deadline_s = asyncio.get_running_loop().time() + timeout_s
     while True:
         try:
-            status = await _status(api, name, body)
+            status = await _get_or_create_csr_status(api, name, body)
         except PASSING as error:
             waiting = str(error)
         else:
-            if certificate := _certificate(name, subject, status):
-                return _checked(name, certificate, key)
-            waiting = _waiting_for(name, status)
+            if certificate := _issued_certificate(name, subject, status):
+                return _require_matching_key(name, certificate, key)
+            waiting = _pending_message(name, status)
         if asyncio.get_running_loop().time() > deadline_s:
             raise UnavailableError(
                 f"no certificate for {subject.user} within {timeout_s:g} s: {waiting}"
@@ -94,7 +94,7 @@ async def obtain(
         await asyncio.sleep(backoff.next_s())
 
 
-async def _status(api: Objects, name: str, body: bytes) -> dict[str, Any]:
+async def _get_or_create_csr_status(api: CreateGetApi, name: str, body: bytes) -> dict[str, Any]:
     """Return the status of the CertificateSigningRequest; create it if there is none."""
     try:
         raw = await api.get(CERTIFICATE_SIGNING_REQUEST, name)
@@ -107,7 +107,7 @@ async def _status(api: Objects, name: str, body: bytes) -> dict[str, Any]:
     return status
 
 
-def _body(name: str, subject: Subject, key: bytes) -> bytes:
+def _csr_body(name: str, subject: Subject, key: bytes) -> bytes:
     kind = CERTIFICATE_SIGNING_REQUEST
     request = base64.b64encode(create_request(key, subject)).decode()
     spec = {"request": request, "signerName": SIGNER, "usages": usages(subject)}
@@ -121,7 +121,7 @@ def _body(name: str, subject: Subject, key: bytes) -> bytes:
     )
 
 
-def _certificate(name: str, subject: Subject, status: dict[str, Any]) -> bytes:
+def _issued_certificate(name: str, subject: Subject, status: dict[str, Any]) -> bytes:
     for condition in status.get("conditions") or ():
         if condition["type"] in ("Denied", "Failed"):
             raise ConfigError(
@@ -132,13 +132,13 @@ def _certificate(name: str, subject: Subject, status: dict[str, Any]) -> bytes:
     return base64.b64decode(status.get("certificate") or "")
 
 
-def _checked(name: str, certificate: bytes, key: bytes) -> bytes:
-    if not belongs(certificate, key):
+def _require_matching_key(name: str, certificate: bytes, key: bytes) -> bytes:
+    if not matches_private_key(certificate, key):
         raise ConfigError(f"request {name} was answered with a certificate for another key")
     return certificate
 
 
-def _waiting_for(name: str, status: dict[str, Any]) -> str:
+def _pending_message(name: str, status: dict[str, Any]) -> str:
     if any(c["type"] == "Approved" for c in status.get("conditions") or ()):
         return f"{name} is approved but not signed: does the controller manager run?"
     return (

@@ -5,7 +5,7 @@
     NAME.key         then both take the places of the old ones,
     NAME.crt         the key first
 
-`settle` finishes what was interrupted; it is called before a pair is used or renewed.
+`finish_replacement` finishes what was interrupted; it is called before a pair is used or renewed.
 """
 
 from collections.abc import Callable
@@ -13,16 +13,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
-from wherry.pki.certificates import create_key, names
+from wherry.pki.certificates import create_key, is_valid_for_subject
 from wherry.pki.node import LOCAL_NAMES
-from wherry.pki.request import belongs, signed_by
+from wherry.pki.request import matches_private_key, signed_by
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write, sync_directory
 
 PRIVATE = 0o600
 
 
-class Write(Protocol):
+class FileWriter(Protocol):
     """The signature of `atomic_write`, so that a caller can supply another file writer."""
 
     def __call__(self, path: Path, data: bytes, *, mode: int = 0o644) -> None:
@@ -30,7 +30,7 @@ class Write(Protocol):
         ...
 
 
-class Pairs:
+class KeyPairFiles:
     """The certificate and key files (`NAME.crt`, `NAME.key`) in a directory, replaced crash-safely.
 
     Args:
@@ -43,7 +43,7 @@ class Pairs:
         self,
         directory: Path,
         *,
-        write: Write = atomic_write,
+        write: FileWriter = atomic_write,
         rename: Callable[[Path, Path], object] = Path.replace,
     ) -> None:
         self.directory = directory
@@ -61,7 +61,7 @@ class Pairs:
         except FileNotFoundError:
             return b""
 
-    def good(self, name: str, subject: Subject, ca: bytes, *, now_s: float) -> bool:
+    def is_valid(self, name: str, subject: Subject, ca: bytes, *, now_s: float) -> bool:
         """Tell whether the certificate `name` matches its key and `subject`, and `ca` signed it.
 
         The certificate must be valid at `now_s`. It may lack the loopback names: the signer leaves
@@ -71,9 +71,12 @@ class Pairs:
         signed = replace(subject, hosts=tuple(h for h in subject.hosts if h not in LOCAL_NAMES))
         return (
             bool(certificate)
-            and belongs(certificate, self.read(name, "key"))
+            and matches_private_key(certificate, self.read(name, "key"))
             and signed_by(certificate, ca, now_s=now_s)
-            and any(names(certificate, s, now_s=now_s, left_days=0) for s in (subject, signed))
+            and any(
+                is_valid_for_subject(certificate, s, now_s=now_s, left_days=0)
+                for s in (subject, signed)
+            )
         )
 
     def next_key(self, name: str) -> bytes:
@@ -90,14 +93,14 @@ class Pairs:
     def install(self, name: str, certificate: bytes) -> None:
         """Replace the pair `name` with `certificate` and the key that `next_key` returned."""
         self._write(self.path(name, "crt.next"), certificate)
-        self.settle(name)
+        self.finish_replacement(name)
 
     def replace(self, name: str, pair: KeyPair) -> None:
         """Replace the certificate and key files of `name` with the locally issued `pair`."""
         self._write(self.path(name, "key.next"), pair.key, mode=PRIVATE)
         self.install(name, pair.certificate)
 
-    def settle(self, name: str) -> None:
+    def finish_replacement(self, name: str) -> None:
         """Finish an interrupted replacement of the pair `name`, by renaming its `.next` files.
 
         Nothing happens if no replacement was under way.
@@ -105,9 +108,9 @@ class Pairs:
         certificate = self.read(name, "crt.next")
         if not certificate:
             return
-        if belongs(certificate, self.read(name, "key.next")):
+        if matches_private_key(certificate, self.read(name, "key.next")):
             self._rename(self.path(name, "key.next"), self.path(name, "key"))
-        if belongs(certificate, self.read(name, "key")):
+        if matches_private_key(certificate, self.read(name, "key")):
             self._rename(self.path(name, "crt.next"), self.path(name, "crt"))
         else:
             self.path(name, "crt.next").unlink(missing_ok=True)

@@ -15,10 +15,10 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.backoff import Backoff
-from wherry.machine.certificates.dates import span
-from wherry.machine.certificates.obtain import Objects, obtain
-from wherry.machine.certificates.pairs import Pairs
-from wherry.pki.certificates import BACKDATE_S, hosts
+from wherry.machine.certificates.dates import validity_period
+from wherry.machine.certificates.obtain import CreateGetApi, obtain_certificate
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.pki.certificates import BACKDATE_S, certificate_hosts
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject
 
@@ -30,7 +30,7 @@ changed by hand."""
 _LEAST_S: Final = 1.0
 
 
-def due_s(certificate: bytes, chance: float) -> float:
+def renewal_time_s(certificate: bytes, chance: float) -> float:
     """Return when a certificate (PEM) should be renewed, epoch seconds.
 
     Args:
@@ -45,7 +45,7 @@ def due_s(certificate: bytes, chance: float) -> float:
     return issued_s + (EARLIEST + (LATEST - EARLIEST) * chance) * (end_s - issued_s)
 
 
-class Renewal:
+class CertificateRenewer:
     """Renews a node's certificates through the API server before they expire.
 
     Args:
@@ -60,9 +60,9 @@ class Renewal:
 
     def __init__(
         self,
-        pairs: Pairs,
+        pairs: KeyPairFiles,
         subjects: Mapping[str, Subject],
-        api: Objects,
+        api: CreateGetApi,
         *,
         requester: str,
         clock: Clock,
@@ -82,25 +82,25 @@ class Renewal:
     async def run(self) -> None:
         """Renew each certificate when it is due, until cancelled."""
         while True:
-            was_due = [name for name in self._subjects if self._left_s(name) <= 0]
-            failed = [name for name in self._subjects if not await self._keep(name)]
-            wait_s = min(map(self._left_s, self._subjects))
+            was_due = [name for name in self._subjects if self._seconds_until_due(name) <= 0]
+            failed = [name for name in self._subjects if not await self._renew_if_due(name)]
+            wait_s = min(map(self._seconds_until_due, self._subjects))
             # A new one is due at once where the clock is far ahead. One that has become due during
             # this pass is no reason to back off.
-            if failed or any(self._left_s(name) <= 0 for name in was_due):
+            if failed or any(self._seconds_until_due(name) <= 0 for name in was_due):
                 wait_s = self._backoff.next_s()
             else:
                 self._backoff.reset()
             await asyncio.sleep(min(max(wait_s, _LEAST_S), LOOK_S))
 
-    async def _keep(self, name: str) -> bool:
+    async def _renew_if_due(self, name: str) -> bool:
         """Renew the certificate `name` if it is due; return False if the renewal failed."""
         subject = self._subjects[name]
         try:
-            self._pairs.settle(name)
-            if self._left_s(name) > 0:
+            self._pairs.finish_replacement(name)
+            if self._seconds_until_due(name) > 0:
                 return True
-            certificate = await obtain(
+            certificate = await obtain_certificate(
                 self._api,
                 subject,
                 self._pairs.next_key(name),
@@ -109,26 +109,28 @@ class Renewal:
             )
             self._pairs.install(name, certificate)
         except (ConfigError, StatusError, UnavailableError, OSError) as error:
-            log.warning("cannot renew the certificate %s%s: %s", name, self._hint(name), error)
+            log.warning(
+                "cannot renew the certificate %s%s: %s", name, self._rejoin_hint(name), error
+            )
             return False
         self._chances[name] = self._rng.random()
         log.info("renewed the certificate %s", name)
         return True
 
-    def _hint(self, name: str) -> str:
+    def _rejoin_hint(self, name: str) -> str:
         """Return a log suffix that advises `wherry join` if the certificate has expired, or ""."""
-        late = span([self._pairs.read(name)])[1] <= self._clock.now()
+        late = validity_period([self._pairs.read(name)])[1] <= self._clock.now()
         return ", which has expired (run 'wherry join' again)" if late else ""
 
-    def _left_s(self, name: str) -> float:
+    def _seconds_until_due(self, name: str) -> float:
         """Return the seconds until the certificate `name` is due for renewal.
 
         It is due at once if it cannot be read, or lacks the node's address.
         """
         try:
             address = self._addresses.get(name)
-            if address and address not in hosts(self._pairs.read(name)):
+            if address and address not in certificate_hosts(self._pairs.read(name)):
                 return 0.0
-            return due_s(self._pairs.read(name), self._chances[name]) - self._clock.now()
+            return renewal_time_s(self._pairs.read(name), self._chances[name]) - self._clock.now()
         except ValueError:
             return 0.0

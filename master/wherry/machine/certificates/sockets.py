@@ -2,23 +2,30 @@
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.store.rpc.net import Accept, Connection, Handler, Listener, Sockets, unix_path
+from wherry.store.rpc.net import (
+    Accept,
+    Connection,
+    ConnectionHandler,
+    Listener,
+    SocketNetwork,
+    unix_path,
+)
 
 
-class RenewedSockets:
+class CertificateReloadingNetwork:
     """A `Network` that reads the certificate and the authorities anew for each connection."""
 
     def __init__(self, tls: TlsFiles) -> None:
         self._tls = tls
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         """Connect to a store, reading the certificate files anew for each connection."""
         try:
             context = None if unix_path(endpoint) else client_context(self._tls)
         except ConfigError as error:
             raise OSError(str(error)) from error
-        return await Sockets(client_tls=context).dial(endpoint, handler)
+        return await SocketNetwork(client_tls=context).dial(endpoint, handler)
 
     async def listen(self, endpoint: str, accept: Accept) -> Listener:
         """Listen on a Unix socket; this network has no certificate for serving TLS."""
-        return await Sockets().listen(endpoint, accept)
+        return await SocketNetwork().listen(endpoint, accept)

@@ -14,11 +14,11 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.machine.certificates.dates import SET_CLOCK, mismatch, span
+from wherry.machine.certificates.dates import SET_CLOCK, validity_period, validity_problem
 from wherry.machine.directory import service_of
-from wherry.machine.init import Cluster, initialise
+from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.masters.lists import read_api_servers
-from wherry.machine.plan import Machine, at, plan
+from wherry.machine.plan import MachineConfig, join_host_port, plan_processes
 from wherry.machine.remedy import SetFlags
 from wherry.pki.tls import TlsFiles, client_context
 
@@ -32,22 +32,22 @@ PEERS_S: Final = 60.0
 _CONNECT_S: Final = 10.0
 
 
-def issue(cluster: Cluster, now_s: float) -> list[str]:
+def issue_certificates(cluster: ClusterInitOptions, now_s: float) -> list[str]:
     """Issue a master's missing or invalid certificates; return the names of the files written.
 
     If the old ones were invalid at `now_s`, a warning points to the clock.
 
     Raises:
-        ConfigError: as `initialise`.
+        ConfigError: as `initialise_cluster`.
     """
-    why = mismatch(_read([cluster.directory / "pki/apiserver.crt"]), now_s)
-    written = initialise(cluster, now_s=now_s)
+    why = validity_problem(_read_existing_files([cluster.directory / "pki/apiserver.crt"]), now_s)
+    written = initialise_cluster(cluster, now_s=now_s)
     if why and "pki/apiserver.crt" in written:
         log.warning("%s: issued new ones, also in admin.kubeconfig; %s", why, SET_CLOCK)
     return written
 
 
-async def keep_issued(cluster: Cluster, clock: Clock) -> None:
+async def keep_certificates_issued(cluster: ClusterInitOptions, clock: Clock) -> None:
     """Reissue a master's certificates before they expire, or when the clock leaves their dates.
 
     Its processes notice that the files changed.
@@ -55,13 +55,15 @@ async def keep_issued(cluster: Cluster, clock: Clock) -> None:
     loop, pki, said = asyncio.get_running_loop(), cluster.directory / "pki", ""
     while True:
         began_s = loop.time()
-        begin_s, end_s = span(_read([pki / "apiserver.crt", pki / "admin.crt"]))
+        begin_s, end_s = validity_period(
+            _read_existing_files([pki / "apiserver.crt", pki / "admin.crt"])
+        )
         while True:
             await asyncio.sleep(RETRY_S if said else CLOCK_S)
             if said or loop.time() - began_s >= ISSUE_S or not begin_s <= clock.now() <= end_s:
                 break
         try:
-            for name in issue(cluster, clock.now()):
+            for name in issue_certificates(cluster, clock.now()):
                 log.info("wrote %s", cluster.directory / name)
         except ConfigError as error:
             if str(error) != said:
@@ -71,16 +73,16 @@ async def keep_issued(cluster: Cluster, clock: Clock) -> None:
             said = ""
 
 
-def why_not_valid(machine: Machine, now_s: float, *, issues: bool) -> str | None:
+def why_not_valid(machine: MachineConfig, now_s: float, *, issues: bool) -> str | None:
     """Return a problem message if the machine's certificates are not valid at `now_s`, or None.
 
     Args:
         machine: The machine whose CA and process certificates are checked.
         now_s: What the clock shows.
-        issues: `keep_issued` runs: only the authority's dates can stay wrong.
+        issues: `keep_certificates_issued` runs: only the authority's dates can stay wrong.
     """
-    ca = machine.pki / "ca.crt"
-    if why := mismatch(_read([ca]), now_s):
+    ca = machine.pki_directory / "ca.crt"
+    if why := validity_problem(_read_existing_files([ca]), now_s):
         other = (
             f"remove {ca} and start again, which reissues it with the same key, then copy it "
             "to the other machines"
@@ -88,7 +90,9 @@ def why_not_valid(machine: Machine, now_s: float, *, issues: bool) -> str | None
             else f"copy a valid {ca.name} from a master"
         )
         return f"{why}; {SET_CLOCK}; if it is right, {other}"
-    if not issues and (why := mismatch(_read(_in_use(machine)), now_s)):
+    if not issues and (
+        why := validity_problem(_read_existing_files(_certificates_in_use(machine)), now_s)
+    ):
         other = (
             "run 'wherry join' again"
             if machine.is_worker
@@ -98,13 +102,13 @@ def why_not_valid(machine: Machine, now_s: float, *, issues: bool) -> str | None
     return None
 
 
-def _in_use(machine: Machine) -> list[Path]:
+def _certificates_in_use(machine: MachineConfig) -> list[Path]:
     """Return the certificates that the machine's processes are started with."""
-    words = {word for planned in plan(machine) for word in planned.arguments}
-    return sorted(path for path in machine.pki.glob("*.crt") if str(path) in words)
+    words = {word for planned in plan_processes(machine) for word in planned.arguments}
+    return sorted(path for path in machine.pki_directory.glob("*.crt") if str(path) in words)
 
 
-def _read(paths: Sequence[Path]) -> list[bytes]:
+def _read_existing_files(paths: Sequence[Path]) -> list[bytes]:
     found = []
     for path in paths:
         try:
@@ -114,7 +118,7 @@ def _read(paths: Sequence[Path]) -> list[bytes]:
     return found
 
 
-class Peers:
+class PeerClockChecker:
     """Detects a wrong clock from the validity dates of other machines' API server certificates.
 
     Args:
@@ -123,7 +127,7 @@ class Peers:
         clock: Its clock.
     """
 
-    def __init__(self, machine: Machine, tls: TlsFiles, clock: Clock) -> None:
+    def __init__(self, machine: MachineConfig, tls: TlsFiles, clock: Clock) -> None:
         self._machine = machine
         self._tls = tls
         self._clock = clock
@@ -132,17 +136,19 @@ class Peers:
     async def run(self) -> None:
         """Check the other API servers' certificates periodically and set `problem`, for ever."""
         while True:
-            await self.look()
+            await self.check_peers()
             await asyncio.sleep(CLOCK_S if self.problem else PEERS_S)
 
-    async def look(self) -> None:
+    async def check_peers(self) -> None:
         """Fetch each other API server's certificate once, and update `problem`.
 
         The problem is a certificate that is invalid by the local clock or, on a node, no server
         answering.
         """
         machine = self._machine
-        own = "" if machine.is_worker else at(machine.host.address, machine.ports["grpc"])
+        own = (
+            "" if machine.is_worker else join_host_port(machine.host.address, machine.ports["grpc"])
+        )
         try:
             doors = [door for door in read_api_servers(machine) if door != own]
             context = client_context(self._tls, check_hostname=False) if doors else None
@@ -154,9 +160,11 @@ class Peers:
             # and what is read only goes into a message.
             context.verify_mode = ssl.CERT_NONE
             context.set_alpn_protocols(["h2"])
-            found = await asyncio.gather(*(_certificate(door, context) for door in doors))
+            found = await asyncio.gather(
+                *(_fetch_server_certificate(door, context) for door in doors)
+            )
             shown = {door: one for door, one in zip(doors, found, strict=True) if one}
-        self.problem = _judge(shown, self._clock.now())
+        self.problem = _find_clock_problem(shown, self._clock.now())
         if machine.is_worker and doors and not shown:
             moved = {"apiserver": "HOST:PORT"}
             self.problem = (
@@ -165,14 +173,14 @@ class Peers:
             )
 
 
-def _judge(shown: dict[str, bytes], now_s: float) -> str | None:
+def _find_clock_problem(shown: dict[str, bytes], now_s: float) -> str | None:
     for door, certificate in sorted(shown.items()):
-        if why := mismatch([certificate], now_s, f" of the API server at {door}"):
+        if why := validity_problem([certificate], now_s, f" of the API server at {door}"):
             return f"{why}; set the clock of the machine where it is wrong ('timedatectl')"
     return None
 
 
-async def _certificate(door: str, context: ssl.SSLContext) -> bytes:
+async def _fetch_server_certificate(door: str, context: ssl.SSLContext) -> bytes:
     """Return the certificate (PEM) of the server at HOST:PORT, b"" if none answers."""
     host, _, port = door.rpartition(":")
     try:

@@ -34,7 +34,7 @@ class Datastore:
         return bool(self.datastore_endpoint)
 
     @classmethod
-    def of(cls, flags: Mapping[str, object]) -> "Datastore":
+    def from_flags(cls, flags: Mapping[str, object]) -> "Datastore":
         """Return the etcd that the flags of a settings file name."""
         ca, cert, key = (Path(str(flags[flag])) if flags.get(flag) else None for flag in FILES)
         return cls(
@@ -61,7 +61,7 @@ class Datastore:
         """
         found, files = [], len(self.flags) - 1
         for text in self.datastore_endpoint.replace(",", " ").split() or [""]:
-            scheme, host, port = _split(text)
+            scheme, host, port = _split_endpoint(text)
             if scheme == "https" and files != len(FILES):
                 raise ConfigError(f"--{ENDPOINT} {text} needs --{', --'.join(FILES)}")
             if scheme == "http" and (files or host not in _LOOPBACK):
@@ -72,7 +72,7 @@ class Datastore:
             found.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
         return found
 
-    def arguments(self) -> list[str]:
+    def apiserver_arguments(self) -> list[str]:
         """Return the API server's flags for this etcd."""
         files = (
             f"--{flag.replace('datastore', 'etcd')}={self.flags[flag]}"
@@ -82,7 +82,7 @@ class Datastore:
         return [f"--store=etcd://{','.join(self.addresses())}", *files]
 
 
-def _split(text: str) -> tuple[str, str, int]:
+def _split_endpoint(text: str) -> tuple[str, str, int]:
     """Return an endpoint's scheme, host and port. No message shows it: it may have a password."""
     if text.startswith(("postgres", "mysql", "sqlite")):
         raise ConfigError(f"--{ENDPOINT}: Wherry has no SQL datastore, only etcd")

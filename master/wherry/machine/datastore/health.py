@@ -11,38 +11,40 @@ import grpc
 from wherry.api.errors import ConfigError
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.keys import tls_of
-from wherry.machine.status.etcd import Etcd, EtcdMember
+from wherry.machine.status.etcd import EtcdMemberStatus, EtcdStatus
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd.credentials import explained
-from wherry.store.etcd.endpoints import Endpoints
+from wherry.store.etcd.credentials import explain_connection_error
+from wherry.store.etcd.endpoints import EtcdEndpoints
 from wherry.store.etcd.record import KEY
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 ANSWER_S: Final = 5.0
 
 
-async def ask_etcd(datastore: Datastore, directory: Path) -> Etcd:
+async def probe_etcd(datastore: Datastore, directory: Path) -> EtcdStatus:
     """Ask each endpoint for its state, and try it with a certificate of the cluster's authority."""
     tls, addresses = tls_of(datastore), datastore.addresses()
-    ours = tls and replace(TlsFiles.of(directory, "proxy"), ca=tls.ca)
+    ours = tls and replace(TlsFiles.for_identity(directory, "proxy"), ca=tls.ca)
     members, accepted = await asyncio.gather(
-        asyncio.gather(*(ask_member(address, tls) for address in addresses)),
-        asyncio.gather(*(_reads(address, ours) for address in addresses)),
+        asyncio.gather(*(probe_member(address, tls) for address in addresses)),
+        asyncio.gather(*(_can_read(address, ours) for address in addresses)),
     )
-    return Etcd(members, [each for each, reads in zip(addresses, accepted, strict=True) if reads])
+    return EtcdStatus(
+        members, [each for each, reads in zip(addresses, accepted, strict=True) if reads]
+    )
 
 
-async def ask_member(address: str, tls: TlsFiles | None) -> EtcdMember:
+async def probe_member(address: str, tls: TlsFiles | None) -> EtcdMemberStatus:
     """Return the state of one member, or why it does not answer."""
     try:
-        endpoints = Endpoints([address], tls)
+        endpoints = EtcdEndpoints([address], tls)
     except ConfigError as error:
-        return EtcdMember(address, failure=str(error))
+        return EtcdMemberStatus(address, failure=str(error))
     try:
         channel = endpoints.current.channel
         maintenance = rpc_pb2_grpc.MaintenanceStub(channel)
         status = await maintenance.Status(rpc_pb2.StatusRequest(), timeout=ANSWER_S)
-        found = EtcdMember(
+        found = EtcdMemberStatus(
             address, leads=status.leader == status.header.member_id, size_bytes=status.dbSize
         )
         with suppress(grpc.aio.AioRpcError):  # these need a majority
@@ -54,15 +56,17 @@ async def ask_member(address: str, tls: TlsFiles | None) -> EtcdMember:
             name = next((m.name for m in listed.members if status.header.member_id == m.ID), "")
             found = replace(found, name=name, alarms=sorted(names), members=len(listed.members))
     except grpc.aio.AioRpcError as error:
-        return EtcdMember(address, failure=explained(error.details() or error.code().name, tls))
+        return EtcdMemberStatus(
+            address, failure=explain_connection_error(error.details() or error.code().name, tls)
+        )
     finally:
         await endpoints.close()
     return found
 
 
-async def _reads(address: str, tls: TlsFiles | None) -> bool:
+async def _can_read(address: str, tls: TlsFiles | None) -> bool:
     with suppress(ConfigError, grpc.aio.AioRpcError):
-        endpoints = Endpoints([address], tls)
+        endpoints = EtcdEndpoints([address], tls)
         try:
             request = rpc_pb2.RangeRequest(key=KEY, serializable=True)
             await rpc_pb2_grpc.KVStub(endpoints.current.channel).Range(request, timeout=ANSWER_S)

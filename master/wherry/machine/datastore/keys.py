@@ -14,14 +14,23 @@ from msgspec.structs import replace
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.pki.tls import TlsFiles
 from wherry.store import moving
 from wherry.store.etcd.client import EtcdStore
-from wherry.store.etcd.record import KEY, Record, parse_record
-from wherry.store.kv import Compare, DeleteRange, KeyValue, Put, Range, Store, Target, prefix_end
+from wherry.store.etcd.record import KEY, ClusterRecord, parse_record
+from wherry.store.kv import (
+    Compare,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Put,
+    Range,
+    Store,
+    prefix_end,
+)
 from wherry.store.mvcc.snapshot import header_chunk, key_chunk
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 from wherry.store.raft import snapshot
 
 MASTERS: Final = b"/wherry/masters/"
@@ -51,7 +60,7 @@ def connect(datastore: Datastore, holds: str = "") -> EtcdStore:
 
 
 @asynccontextmanager
-async def opened(datastore: Datastore, holds: str = "") -> AsyncIterator[EtcdStore]:
+async def open_etcd(datastore: Datastore, holds: str = "") -> AsyncIterator[EtcdStore]:
     """Yield a client of an etcd that has answered.
 
     Raises:
@@ -68,17 +77,19 @@ async def opened(datastore: Datastore, holds: str = "") -> AsyncIterator[EtcdSto
         await etcd.close()
 
 
-async def read_record(etcd: Store) -> Record | None:
+async def read_record(etcd: Store) -> ClusterRecord | None:
     """Return etcd's record: None if etcd is empty, and the defaults if it has others' keys."""
     if kvs := (await etcd.range(Range(KEY))).kvs:
         return parse_record(kvs[0].value)
-    return Record() if (await etcd.range(Range(_ALL, _ALL, count_only=True))).count else None
+    return ClusterRecord() if (await etcd.range(Range(_ALL, _ALL, count_only=True))).count else None
 
 
-async def read_hosts(etcd: Store) -> tuple[Host, ...]:
+async def read_hosts(etcd: Store) -> tuple[ClusterHost, ...]:
     """Return the masters that have started on this etcd, by name."""
     kvs = (await etcd.range(Range(MASTERS, prefix_end(MASTERS)))).kvs
-    return tuple(Host(kv.key.removeprefix(MASTERS).decode(), kv.value.decode()) for kv in kvs)
+    return tuple(
+        ClusterHost(kv.key.removeprefix(MASTERS).decode(), kv.value.decode()) for kv in kvs
+    )
 
 
 async def remove_host(etcd: Store, name: str) -> None:
@@ -86,21 +97,21 @@ async def remove_host(etcd: Store, name: str) -> None:
     await etcd.txn((), [DeleteRange(MASTERS + name.encode())])
 
 
-def of_cluster(kvs: Iterable[KeyValue]) -> list[KeyValue]:
+def filter_cluster_keys(kvs: Iterable[KeyValue]) -> list[KeyValue]:
     """Return the keys that belong to the cluster, and not to its store or its masters."""
     return [kv for kv in kvs if not kv.key.startswith(_NOT_COPIED)]
 
 
-async def keys_of(store: Store, revision: int = 0) -> AsyncIterator[list[KeyValue]]:
-    """Yield a store's keys that are `of_cluster`, page by page."""
-    async for page in pages(store.range, _ALL, _ALL, revision):
-        yield of_cluster(page.kvs)
+async def cluster_key_pages(store: Store, revision: int = 0) -> AsyncIterator[list[KeyValue]]:
+    """Yield a store's keys that are `filter_cluster_keys`, page by page."""
+    async for page in iter_pages(store.range, _ALL, _ALL, revision):
+        yield filter_cluster_keys(page.kvs)
 
 
-async def fill(
+async def replace_all_keys(
     etcd: Store,
     keys: AsyncIterator[list[KeyValue]],
-    record: Record,
+    record: ClusterRecord,
     free_room: Callable[[], Awaitable[None]] | None = None,
 ) -> int:
     """Replace all of etcd's keys, and return how many were written.
@@ -112,14 +123,14 @@ async def fill(
     Raises:
         ConfigError: another command has begun to do the same.
     """
-    begun = await etcd.txn((), [Record(source=record.source).put()])
-    ours = Compare(KEY, Target.MOD, "=", begun.revision)
+    begun = await etcd.txn((), [ClusterRecord(source=record.source).to_put_op()])
+    ours = Compare(KEY, CompareTarget.MOD, "=", begun.revision)
 
     async def write(ops: list[Put] | list[DeleteRange]) -> None:
         if not (await etcd.txn([ours], ops)).succeeded:
             raise ConfigError("another move or restore writes to this etcd")
 
-    async for page in pages(etcd.range, _ALL, _ALL):  # in pages: the answer has the old values
+    async for page in iter_pages(etcd.range, _ALL, _ALL):  # in pages: the answer has the old values
         first, last = (page.kvs[0].key, page.kvs[-1].key + _ALL) if page.kvs else (KEY, KEY)
         parts = ((first, min(last, KEY)), (max(first, KEY + _ALL), last))
         await write([DeleteRange(begin, end) for begin, end in parts if begin < end])
@@ -135,15 +146,15 @@ async def fill(
             batch.append(Put(kv.key, kv.value, lease if kv.lease else 0))
             size, count = size + len(kv.value), count + 1
     await write(batch)
-    await write([record.put()])
+    await write([record.to_put_op()])
     return count
 
 
-async def export(etcd: Store, cluster: str) -> AsyncIterator[bytes]:
+async def export_snapshot(etcd: Store, cluster: str) -> AsyncIterator[bytes]:
     """Yield the bytes of a snapshot of Wherry's store that has etcd's keys, at one revision."""
     revision = (await etcd.range(Range(KEY))).revision
-    encoder = snapshot.Encoder(snapshot.Header(1, 1, cluster))
+    encoder = snapshot.SnapshotEncoder(snapshot.SnapshotHeader(1, 1, cluster))
     yield encoder.begin() + encoder.add(header_chunk(revision, [(1, _LEASE_S, 1)]))
-    async for kvs in keys_of(etcd, revision):
+    async for kvs in cluster_key_pages(etcd, revision):
         yield encoder.add(key_chunk([replace(kv, lease=1) if kv.lease else kv for kv in kvs]))
     yield encoder.end()

@@ -7,17 +7,17 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError, WherryError
 from wherry.machine.datastore import keys
-from wherry.machine.layout import Host
-from wherry.machine.plan import Machine
-from wherry.store.etcd.record import KEY, Record
-from wherry.store.kv import Compare, Put, Store, Target
+from wherry.machine.layout import ClusterHost
+from wherry.machine.plan import MachineConfig
+from wherry.store.etcd.record import KEY, ClusterRecord
+from wherry.store.kv import Compare, CompareTarget, Put, Store
 from wherry.store.rpc.pin import pin_file, read_pin, write_pin
 
 log = logging.getLogger(__name__)
 LOOK_S: Final = 5.0
 
 
-class EtcdMember:
+class EtcdMasterRegistration:
     """Founds the cluster in an empty etcd, lists this master there, and follows the list.
 
     Args:
@@ -27,16 +27,16 @@ class EtcdMember:
     """
 
     def __init__(
-        self, machine: Machine, etcd: Store, remember: Callable[[Sequence[Host]], None]
+        self, machine: MachineConfig, etcd: Store, remember: Callable[[Sequence[ClusterHost]], None]
     ) -> None:
         self._machine = machine
         self._etcd = etcd
         self._remember = remember
-        self._masters: Sequence[Host] = ()
+        self._masters: Sequence[ClusterHost] = ()
         self._listed = asyncio.Event()
         self.problem: str | None = None
 
-    async def voter(self) -> None:
+    async def wait_until_listed(self) -> None:
         """Wait until etcd lists this master."""
         await self._listed.wait()
 
@@ -45,7 +45,7 @@ class EtcdMember:
         try:
             while True:
                 try:
-                    self.problem = await self._look()
+                    self.problem = await self._sync_registration()
                 except UnavailableError as error:
                     self.problem = (
                         f"{error}; check that etcd has a quorum, and the --datastore flags"
@@ -56,12 +56,14 @@ class EtcdMember:
         finally:
             await self._etcd.close()
 
-    async def _look(self) -> str | None:
+    async def _sync_registration(self) -> str | None:
         machine, etcd = self._machine, self._etcd
         pin, own = pin_file(machine.directory / "store.sock"), machine.datastore_id
         found = await keys.read_record(etcd)
         if found is None and not read_pin(pin):
-            await etcd.txn([Compare(KEY, Target.VERSION, "=", 0)], [Record(own).put()])
+            await etcd.txn(
+                [Compare(KEY, CompareTarget.VERSION, "=", 0)], [ClusterRecord(own).to_put_op()]
+            )
             found = await keys.read_record(etcd)
         if found is None:
             return (

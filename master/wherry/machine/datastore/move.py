@@ -27,25 +27,25 @@ from wherry.machine import lock
 from wherry.machine.backup.restore_plan import first_revision
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start import Order, cluster_id, read_order
+from wherry.machine.datastore.start import MoveOrder, cluster_id, read_move_order
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.rotation.records import STATE
-from wherry.machine.status.ask import ask_readiness
+from wherry.machine.status.ask import probe_readiness
 from wherry.store import moving
-from wherry.store.etcd.record import Record
-from wherry.store.kv import Compare, Put, Range, Store, Target, prefix_end
+from wherry.store.etcd.record import ClusterRecord
+from wherry.store.kv import Compare, CompareTarget, Put, Range, Store, prefix_end
 from wherry.store.quota.space import ESSENTIAL
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 LEASE_S: Final = 15
 _LOOK_S: Final = 0.25
 Say = Callable[[str], None]
 
 
-async def move(
+async def move_to_etcd(
     directory: Path, datastore: Datastore, say: Say, clock: Clock, timeout_s: float
 ) -> None:
     """Move the cluster of the master in `directory`, and wait until every master serves from etcd.
@@ -53,25 +53,25 @@ async def move(
     Raises:
         ConfigError: the cluster stays on its old store, or has moved and a master is not ready.
     """
-    async with keys.opened(datastore) as etcd:
+    async with keys.open_etcd(datastore) as etcd:
         names = [master.name for master in read_masters(directory).masters]
         if not await _has_moved(directory, etcd):
-            if not (lock.holder(directory) or lock.Holder()).health_ports.get("store"):
+            if not (lock.current_holder(directory) or lock.LockHolder()).health_ports.get("store"):
                 raise ConfigError(
                     f"no store runs in {directory}: run this on a master that is ready"
                 )
             socket = f"unix://{directory / 'store.sock'}"
-            store = StoreClient([socket], Sockets(), SystemRandom())
+            store = StoreClient([socket], SocketNetwork(), SystemRandom())
             try:
-                await _Move(store, etcd, say, timeout_s).run(datastore, clock.now())
+                await _DatastoreMove(store, etcd, say, timeout_s).run(datastore, clock.now())
             finally:
                 await store.close()
         say("the masters start again, on etcd")
-        await _until_serving(directory, etcd, names, timeout_s)
+        await _wait_until_serving(directory, etcd, names, timeout_s)
 
 
 async def _has_moved(directory: Path, etcd: Store) -> bool:
-    found, order = await keys.read_record(etcd), read_order(directory)
+    found, order = await keys.read_record(etcd), read_move_order(directory)
     if read_masters(directory).datastore:
         if found is None or found.id != cluster_id(directory):
             raise ConfigError(
@@ -83,7 +83,7 @@ async def _has_moved(directory: Path, etcd: Store) -> bool:
     )
 
 
-class _Move:
+class _DatastoreMove:
     def __init__(self, store: StoreClient, etcd: Store, say: Say, timeout_s: float) -> None:
         self._store = store
         self._etcd = etcd
@@ -111,16 +111,22 @@ class _Move:
                 "this etcd is not empty, and the move would delete its keys: use another, or "
                 "empty it (see 'wherry docs etcd#leave-etcd')"
             )
-        order = Order(secrets.token_hex(8), datastore.flags)
+        order = MoveOrder(secrets.token_hex(8), datastore.flags)
         lease = await store.lease_grant(LEASE_S)
         try:
             async with asyncio.TaskGroup() as tasks:
-                renewing = tasks.create_task(self._renew(lease))
-                revision = await self._ask(order, lease, 0, "every master reaches etcd")
+                renewing = tasks.create_task(self._keep_lease_alive(lease))
+                revision = await self._send_order_and_wait(
+                    order, lease, 0, "every master reaches etcd"
+                )
                 order = msgspec.structs.replace(order, stop=True)
-                revision = await self._ask(order, lease, revision, "the API servers have stopped")
-                await self._copy(
-                    order, revision, Record(order.id, first_revision(revision, now_s), source)
+                revision = await self._send_order_and_wait(
+                    order, lease, revision, "the API servers have stopped"
+                )
+                await self._copy_keys(
+                    order,
+                    revision,
+                    ClusterRecord(order.id, first_revision(revision, now_s), source),
                 )
                 renewing.cancel()
         except ExceptionGroup as failed:
@@ -134,24 +140,28 @@ class _Move:
                 async with asyncio.timeout(1):  # after step 4, the store stops
                     await store.lease_revoke(lease)
 
-    async def _renew(self, lease: int) -> None:
+    async def _keep_lease_alive(self, lease: int) -> None:
         while True:
             await asyncio.sleep(LEASE_S / 5)
             with suppress(UnavailableError):
                 await self._store.lease_keepalive(lease)
 
-    async def _write(self, put: Put, revision: int) -> int:
+    async def _write_if_order_unchanged(self, put: Put, revision: int) -> int:
         """Write `put` if the order is still that of `revision`; return the new revision."""
         done = await self._store.txn(
-            [Compare(moving.ORDER, Target.MOD, "=", revision), ESSENTIAL], [put]
+            [Compare(moving.ORDER, CompareTarget.MOD, "=", revision), ESSENTIAL], [put]
         )
         if not done.succeeded:
             raise ConfigError("another move runs, or this one was too slow to renew its lease")
         return done.revision
 
-    async def _ask(self, order: Order, lease: int, revision: int, said: str) -> int:
+    async def _send_order_and_wait(
+        self, order: MoveOrder, lease: int, revision: int, said: str
+    ) -> int:
         """Give the masters an order, and wait for all answers; return the order's revision."""
-        revision = await self._write(Put(moving.ORDER, msgspec.json.encode(order), lease), revision)
+        revision = await self._write_if_order_unchanged(
+            Put(moving.ORDER, msgspec.json.encode(order), lease), revision
+        )
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         while True:
             names = {master.name for master in masters_of(await self._store.members())}
@@ -172,13 +182,13 @@ class _Move:
                 )
             await asyncio.sleep(_LOOK_S)
 
-    async def _copy(self, order: Order, revision: int, record: Record) -> None:
-        count = await keys.fill(self._etcd, keys.keys_of(self._store), record)
+    async def _copy_keys(self, order: MoveOrder, revision: int, record: ClusterRecord) -> None:
+        count = await keys.replace_all_keys(self._etcd, keys.cluster_key_pages(self._store), record)
         self._say(f"copied {count} keys")
-        await self._write(Put(moving.DONE, msgspec.json.encode(order)), revision)
+        await self._write_if_order_unchanged(Put(moving.DONE, msgspec.json.encode(order)), revision)
 
 
-async def _until_serving(
+async def _wait_until_serving(
     directory: Path, etcd: Store, names: Sequence[str], timeout_s: float
 ) -> None:
     port, waiting = read_masters(directory).ports["secure"], set(names)
@@ -186,7 +196,9 @@ async def _until_serving(
         async with asyncio.timeout(timeout_s):
             while waiting:
                 for host in (each for each in await keys.read_hosts(etcd) if each.name in waiting):
-                    if not (await ask_readiness(directory, at(host.address, port))).failure:
+                    if not (
+                        await probe_readiness(directory, join_host_port(host.address, port))
+                    ).failure:
                         waiting.remove(host.name)
                 await asyncio.sleep(_LOOK_S)
     if waiting:

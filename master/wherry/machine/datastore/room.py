@@ -17,11 +17,11 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.health import ANSWER_S, ask_member
+from wherry.machine.datastore.health import ANSWER_S, probe_member
 from wherry.machine.datastore.keys import tls_of
-from wherry.machine.step_back.state import Room
+from wherry.machine.step_back.state import EtcdQuota
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd.endpoints import Endpoints
+from wherry.store.etcd.endpoints import EtcdEndpoints
 from wherry.store.etcd.record import KEY
 from wherry.store.kv import CompactedError, KeyValue, Range, Store
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
@@ -39,20 +39,20 @@ def estimate_bytes(kvs: Iterable[KeyValue]) -> int:
     return _SPARE_BYTES + sum(size + max(size // 4, min(size, _HALF_PAGE_BYTES)) for size in sizes)
 
 
-async def ask_room(datastore: Datastore, needed_bytes: int) -> Room:
+async def query_quota_and_alarm(datastore: Datastore, needed_bytes: int) -> EtcdQuota:
     """Return the smallest quota of the members that answer, and whether an alarm is raised."""
     tls, addresses = tls_of(datastore), datastore.addresses()
-    members = await asyncio.gather(*(ask_member(address, tls) for address in addresses))
+    members = await asyncio.gather(*(probe_member(address, tls) for address in addresses))
     living = [each.address for each in members if not each.failure]
-    quotas = await asyncio.gather(*(_ask_quota(each, tls) for each in living))
-    return Room(
+    quotas = await asyncio.gather(*(_read_quota_metric(each, tls) for each in living))
+    return EtcdQuota(
         needed_bytes=needed_bytes,
         quota_bytes=min(filter(None, quotas), default=None),
         has_alarm=any(each.alarms for each in members),
     )
 
 
-async def _ask_quota(address: str, tls: TlsFiles | None) -> int | None:
+async def _read_quota_metric(address: str, tls: TlsFiles | None) -> int | None:
     """Read the quota from a member's metrics, since the gRPC API of etcd 3.4 and 3.5 lacks it."""
     config = ClientConfig(f"http://{address}")
     if tls:
@@ -66,12 +66,12 @@ async def _ask_quota(address: str, tls: TlsFiles | None) -> int | None:
     return None
 
 
-async def free_room(datastore: Datastore, etcd: Store) -> None:
+async def compact_and_defragment(datastore: Datastore, etcd: Store) -> None:
     """Compact etcd, shrink each member's file, and end an alarm that the deletions have raised."""
     with suppress(CompactedError):
         await etcd.compact((await etcd.range(Range(KEY))).revision)
     for address in datastore.addresses():
-        endpoints = Endpoints([address], tls_of(datastore))
+        endpoints = EtcdEndpoints([address], tls_of(datastore))
         maintenance = rpc_pb2_grpc.MaintenanceStub(endpoints.current.channel)
         try:
             with suppress(

@@ -10,13 +10,13 @@ from wherry.api.errors import ConfigError
 from wherry.machine.data_directory import MOVE
 from wherry.machine.directory import service_of
 from wherry.machine.masters.lists import read_masters, read_or_empty
-from wherry.machine.plan import Machine
+from wherry.machine.plan import MachineConfig
 from wherry.machine.remedy import SetFlags
 from wherry.process.files import sync_directory
 from wherry.store.rpc.pin import pin_file, read_pin, write_pin
 
 
-class Order(msgspec.Struct, frozen=True):
+class MoveOrder(msgspec.Struct, frozen=True):
     """A move to etcd, as the old store and each master's `MOVE` file have it.
 
     Attributes:
@@ -32,20 +32,20 @@ class Order(msgspec.Struct, frozen=True):
     done: bool = False
 
 
-def read_order(directory: Path) -> Order | None:
+def read_move_order(directory: Path) -> MoveOrder | None:
     """Return the move in which this master has taken part, if there is one."""
     data = read_or_empty(directory / MOVE)
-    return msgspec.json.decode(data, type=Order) if data else None
+    return msgspec.json.decode(data, type=MoveOrder) if data else None
 
 
-def check_store(machine: Machine) -> None:
+def check_store(machine: MachineConfig) -> None:
     """Complete a move by setting the old store aside, and refuse a start on the wrong store.
 
     Raises:
         ConfigError: the objects are in etcd and the flags name none, or the other way round.
     """
     directory, was = machine.directory, read_masters(machine.directory).datastore
-    store, order = directory / "store", read_order(directory)
+    store, order = directory / "store", read_move_order(directory)
     if was and not machine.datastore:
         back = SetFlags(service_of(directory), was.flags)
         raise ConfigError(
@@ -74,6 +74,6 @@ def cluster_id(directory: Path) -> str:
     return hashlib.sha256(read_or_empty(directory / "pki/ca.crt")).hexdigest()[:16]
 
 
-def has_objects(directory: Path) -> bool:
+def has_store(directory: Path) -> bool:
     """Tell whether `directory` is that of a master with a store, its own or an etcd."""
     return (directory / "store").is_dir() or bool(read_masters(directory).datastore)

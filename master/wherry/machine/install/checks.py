@@ -7,9 +7,9 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.data_directory import is_in_use, is_ours
+from wherry.machine.data_directory import is_ours, is_used_data_directory
 from wherry.machine.install import packages, paths, provisioned
-from wherry.machine.install.facts import Facts, Wanted
+from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 
 _GIB: Final = 1 << 30
 _WRITTEN: Final = datetime(2026, 1, 1, tzinfo=UTC)
@@ -19,7 +19,7 @@ _Found = Iterator[tuple[bool, str]]
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class PreflightFinding:
     """A failed preflight check of `wherry install`; unless `fatal`, it is only a warning."""
 
     check: str
@@ -27,27 +27,29 @@ class Finding:
     message: str
 
 
-def check(wanted: Wanted, facts: Facts) -> list[Finding]:
+def run_preflight_checks(
+    wanted: DesiredInstallation, facts: MachineFacts
+) -> list[PreflightFinding]:
     """Run all preflight checks of `wherry install`, and return the failures and warnings."""
     return [
-        Finding(name, fatal, message)
+        PreflightFinding(name, fatal, message)
         for name, run in CHECKS.items()
         for fatal, message in run(wanted, facts)
     ]
 
 
-def _is_first(facts: Facts) -> bool:
+def _is_first_install(facts: MachineFacts) -> bool:
     """Tell whether no Wherry node is set up here yet, so no route or network device is Wherry's."""
     record = facts.installed.record
-    return record.node is None if record else not facts.installed.ran_pods
+    return record.node is None if record else not facts.installed.has_run_pods
 
 
-def _memory_cgroup(wanted: Wanted, facts: Facts) -> _Found:
+def _check_memory_cgroup(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     if wanted.node and facts.no_memory_cgroup:
         yield True, facts.no_memory_cgroup
 
 
-def _modules(wanted: Wanted, facts: Facts) -> _Found:
+def _check_kernel_modules(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     missing = ", ".join(name for name in facts.missing_modules if wanted.overlay or name != "vxlan")
     if wanted.node and missing and facts.knows_modules:
         remedy = "install linux-modules-extra for this kernel on Ubuntu, kernel-modules on Fedora"
@@ -57,7 +59,7 @@ def _modules(wanted: Wanted, facts: Facts) -> _Found:
         yield False, f"the modules {missing} may be missing, as /lib/modules has none: {remedy}"
 
 
-def _ports(wanted: Wanted, facts: Facts) -> _Found:
+def _check_ports(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     if facts.holder and not facts.installed.running:
         yield True, f"{wanted.data_dir} is in use by {facts.holder}: stop that first"
         return
@@ -70,7 +72,7 @@ def _ports(wanted: Wanted, facts: Facts) -> _Found:
             yield True, f"cannot listen on {address}:{port} ({name}): {why}; {remedy}"
 
 
-def _address(wanted: Wanted, facts: Facts) -> _Found:
+def _check_address(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     own = [str(address.ip) for _, address in facts.addresses]
     if not wanted.address:
         yield True, "this machine has no default route: give its --address"
@@ -81,9 +83,9 @@ def _address(wanted: Wanted, facts: Facts) -> _Found:
         )
 
 
-def _ranges(wanted: Wanted, facts: Facts) -> _Found:
+def _check_cidr_overlap(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     flags = "install the first master with another --cluster-cidr or --service-cidr"
-    for cidr in map(ip_network, wanted.ranges if _is_first(facts) else ()):
+    for cidr in map(ip_network, wanted.ranges if _is_first_install(facts) else ()):
         for device, route in facts.routes:
             # Anything wider stands for a default route, as the two /1 of a VPN do.
             if cidr.version == 4 and route.prefixlen >= 8 and route.overlaps(cidr):
@@ -94,13 +96,13 @@ def _ranges(wanted: Wanted, facts: Facts) -> _Found:
         yield True, f"the pod range must stay as at the last start: give --cluster-cidr {was}"
 
 
-def _swap(wanted: Wanted, facts: Facts) -> _Found:
+def _check_swap(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     if wanted.node and facts.swap:
         effect = "pods can exceed their memory limits, and before Linux 6.4 Secrets reach the disk"
         yield False, f"swap is on, so {effect}: run 'swapoff -a' and remove it from /etc/fstab"
 
 
-def _clock(_wanted: Wanted, facts: Facts) -> _Found:
+def _check_clock(_wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     remedy = "run 'timedatectl set-ntp true', or set it with 'date -s'"
     shown = f"{datetime.fromtimestamp(facts.now, UTC):%Y-%m-%d %H:%M} UTC"
     if facts.now < _WRITTEN.timestamp():
@@ -109,10 +111,16 @@ def _clock(_wanted: Wanted, facts: Facts) -> _Found:
         yield False, f"the clock ({shown}) is not synchronised, and certificates need it: {remedy}"
 
 
-def _space(wanted: Wanted, facts: Facts) -> _Found:
+def _check_disk_space(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     for place, (free, total) in facts.space.items():
         data = place == wanted.data_dir
-        needed = _GIB if data and _is_first(facts) else 0 if facts.software.complete else _GIB // 2
+        needed = (
+            _GIB
+            if data and _is_first_install(facts)
+            else 0
+            if facts.software.complete
+            else _GIB // 2
+        )
         remedy = "free space, or choose another --data-dir" if data else "make room"
         if free < needed:
             yield True, f"{place} has {free >> 20} MiB free and needs {needed >> 20}: {remedy}"
@@ -120,19 +128,19 @@ def _space(wanted: Wanted, facts: Facts) -> _Found:
             yield False, f"{place} has less than 15% free, at which a node evicts pods: {remedy}"
 
 
-def _data_dir(wanted: Wanted, facts: Facts) -> _Found:
+def _check_data_dir(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     record, names = facts.installed.record, facts.installed.data
-    if is_in_use(names) or (record and Path(record.data_dir) == wanted.data_dir):
+    if is_used_data_directory(names) or (record and Path(record.data_dir) == wanted.data_dir):
         return
     if taken := sorted(filter(is_ours, names)):
         harm = "Wherry uses these names, and 'wherry uninstall --purge' would delete them"
         yield True, f"{wanted.data_dir} has {', '.join(taken)}; {harm}: choose another --data-dir"
 
 
-def _other_cluster(wanted: Wanted, facts: Facts) -> _Found:
+def _check_other_cluster(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     if not wanted.node:
         return
-    left = sorted(facts.devices & {"cni0", "flannel.1"}) if _is_first(facts) else []
+    left = sorted(facts.devices & {"cni0", "flannel.1"}) if _is_first_install(facts) else []
     if other := facts.installed.other_kubelet:
         yield (
             True,
@@ -144,26 +152,26 @@ def _other_cluster(wanted: Wanted, facts: Facts) -> _Found:
     if earlier and wanted.overlay:
         path = paths.CNI_CONF / min(earlier)
         yield (
-            _is_first(facts),
+            _is_first_install(facts),
             f"pods would get the network of {path}: remove it, or --disable overlay",
         )
 
 
-def _programs(wanted: Wanted, facts: Facts) -> _Found:
-    lacks = facts.lacks(wanted)
+def _check_programs(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
+    lacks = facts.missing_programs(wanted)
     if not facts.software.python:
         yield True, "there is no root-owned Python 3.11 or later: install the distribution's"
-    if facts.manager is None and (needed := packages.essential(lacks)):
+    if facts.manager is None and (needed := packages.essential_programs(lacks)):
         yield True, f"the packages of this distribution are not known: install {', '.join(needed)}"
     if not facts.installed.systemd:
         yield False, "systemd does not run here: after a reboot, run 'wherry install' again"
 
 
-def _runtime(wanted: Wanted, facts: Facts) -> _Found:
+def _check_runtime(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     record = facts.installed.record
     was = record.node.endpoint if record and record.node else None
-    if record is None and wanted.own_runtime and "containerd" not in facts.installed.data:
-        was = paths.MACHINE_ENDPOINT if facts.installed.ran_pods else None
+    if record is None and wanted.has_own_runtime and "containerd" not in facts.installed.data:
+        was = paths.MACHINE_ENDPOINT if facts.installed.has_run_pods else None
     if was and was != (wanted.node and wanted.node.endpoint):
         yield (
             True,
@@ -172,10 +180,10 @@ def _runtime(wanted: Wanted, facts: Facts) -> _Found:
     if record and was and Path(record.data_dir) != wanted.data_dir:
         yield True, f"pods use {record.data_dir}: run 'wherry uninstall', then move that directory"
     if wanted.node and facts.no_runtime:
-        yield _is_first(facts), facts.no_runtime
+        yield _is_first_install(facts), facts.no_runtime
 
 
-def _unit(_wanted: Wanted, facts: Facts) -> _Found:
+def _check_systemd_unit(_wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     unit = facts.installed.unit
     move = f"move its flags to {paths.SETTINGS}"
     ours = f"ExecStart={paths.LAUNCHER} " in unit or provisioned.unit_flags(unit) is not None
@@ -194,19 +202,19 @@ def _unit(_wanted: Wanted, facts: Facts) -> _Found:
         )
 
 
-CHECKS: Final[dict[str, Callable[[Wanted, Facts], _Found]]] = {
-    "memory-cgroup": _memory_cgroup,
-    "modules": _modules,
-    "address": _address,
-    "ports": _ports,
-    "ranges": _ranges,
-    "swap": _swap,
-    "clock": _clock,
-    "space": _space,
-    "data-dir": _data_dir,
-    "other-cluster": _other_cluster,
-    "programs": _programs,
-    "runtime": _runtime,
-    "unit": _unit,
+CHECKS: Final[dict[str, Callable[[DesiredInstallation, MachineFacts], _Found]]] = {
+    "memory-cgroup": _check_memory_cgroup,
+    "modules": _check_kernel_modules,
+    "address": _check_address,
+    "ports": _check_ports,
+    "ranges": _check_cidr_overlap,
+    "swap": _check_swap,
+    "clock": _check_clock,
+    "space": _check_disk_space,
+    "data-dir": _check_data_dir,
+    "other-cluster": _check_other_cluster,
+    "programs": _check_programs,
+    "runtime": _check_runtime,
+    "unit": _check_systemd_unit,
 }
 """The installer's checks, by the name that `--ignore-check` takes."""

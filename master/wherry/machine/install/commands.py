@@ -47,7 +47,7 @@ def as_root(command: str) -> Iterator[None]:
         os.close(descriptor)
 
 
-def find(program: str) -> str | None:
+def find_program(program: str) -> str | None:
     """Return the path of `program` in the PATH of systemd units; None if it is not there."""
     return shutil.which(program, path=SYSTEM_PATH)
 
@@ -72,11 +72,13 @@ def run(*command: str, stdin: str = "") -> str:
     except OSError as error:
         raise ConfigError(f"cannot run {command[0]}: {error.strerror}") from error
     if done.returncode:
-        raise ConfigError(f"'{shlex.join(command)}' failed:\n{tail(done.stdout + done.stderr)}")
+        raise ConfigError(
+            f"'{shlex.join(command)}' failed:\n{indented_tail(done.stdout + done.stderr)}"
+        )
     return done.stdout
 
 
-def run_to_end(*command: str, say: Callable[[str], None]) -> None:
+def run_uninterruptible(*command: str, say: Callable[[str], None]) -> None:
     """Run a command that must not be interrupted, such as dpkg while it unpacks.
 
     It has a session of its own and writes to a file, so it also outlives a closed terminal, and
@@ -88,12 +90,12 @@ def run_to_end(*command: str, say: Callable[[str], None]) -> None:
     """
     presses: list[int] = []
 
-    def postpone(number: int, _frame: object) -> None:
+    def postpone_interrupt(number: int, _frame: object) -> None:
         presses.append(number)
         say(f"waiting for {command[0]} to finish: stopping it now would leave packages broken")
 
     with tempfile.TemporaryFile("w+", errors="replace") as output:
-        handler = signal.signal(signal.SIGINT, postpone)
+        handler = signal.signal(signal.SIGINT, postpone_interrupt)
         try:
             code = subprocess.call(  # noqa: S603  # no shell
                 command,
@@ -110,12 +112,12 @@ def run_to_end(*command: str, say: Callable[[str], None]) -> None:
             signal.signal(signal.SIGINT, handler)
         if code:
             output.seek(0)
-            raise ConfigError(f"'{shlex.join(command)}' failed:\n{tail(output.read())}")
+            raise ConfigError(f"'{shlex.join(command)}' failed:\n{indented_tail(output.read())}")
     if presses:
         raise KeyboardInterrupt
 
 
-def ask(*command: str) -> str | None:
+def output_or_none(*command: str) -> str | None:
     """Return the output of a command; None if it is missing or fails."""
     try:
         return run(*command)
@@ -123,6 +125,6 @@ def ask(*command: str) -> str | None:
         return None
 
 
-def tail(text: str) -> str:
+def indented_tail(text: str) -> str:
     """Return the last 15 lines of `text`, indented for an error message."""
     return "\n".join(f"  {line}" for line in text.splitlines()[-_SHOWN_LINES:])

@@ -6,10 +6,10 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
-from wherry.machine.install.facts import Installed, Wanted
+from wherry.machine.install.facts import DesiredInstallation, Installed
 from wherry.machine.install.record import Record
-from wherry.machine.install.steps import Remove, Run, Step, Stop
-from wherry.machine.install.texts import HEAD, quoted
+from wherry.machine.install.steps import RemovePath, RunCommand, Step, StopService
+from wherry.machine.install.texts import HEAD, quote_for_unit
 
 SERVICE: Final = paths.BACKUP_UNIT.name
 TIMER: Final = paths.BACKUP_TIMER.name
@@ -28,7 +28,7 @@ WantedBy=timers.target
 """
 
 
-def files(record: Record) -> Iterator[tuple[Path, str, int]]:
+def timer_unit_files(record: Record) -> Iterator[tuple[Path, str, int]]:
     """Yield (path, text, mode) of the daily backup's systemd service and timer, if it is enabled.
 
     The service writes one archive per weekday and host name, so masters can share a directory.
@@ -36,7 +36,7 @@ def files(record: Record) -> Iterator[tuple[Path, str, int]]:
     if not record.daily_backup:
         return
     script = 'exec "$$0" backup --data-dir "$$1" "$$2/%H-$$(date +%%a).tar"'
-    places = [quoted(Path(each)) for each in (record.data_dir, record.daily_backup)]
+    places = [quote_for_unit(Path(each)) for each in (record.data_dir, record.daily_backup)]
     arguments = " ".join(places).replace("$", "$$")
     service = f"""\
 {HEAD}[Unit]
@@ -55,7 +55,9 @@ TimeoutStartSec=6h
     yield paths.BACKUP_TIMER, _TIMER_TEXT, 0o644
 
 
-def start(wanted: Wanted, record: Record, installed: Installed) -> Iterator[Step]:
+def start_timer_steps(
+    wanted: DesiredInstallation, record: Record, installed: Installed
+) -> Iterator[Step]:
     """Yield the steps that enable the backup timer, to be run once the cluster is ready.
 
     If `--daily-backup` was given in this run, a first backup shows that it works.
@@ -68,21 +70,23 @@ def start(wanted: Wanted, record: Record, installed: Installed) -> Iterator[Step
     if wanted.daily_backup and not installed.systemd:
         raise ConfigError("--daily-backup needs systemd: have cron run 'wherry backup FILE'")
     if record.daily_backup:
-        yield Run(("systemctl", "enable", "--quiet", "--now", TIMER))
+        yield RunCommand(("systemctl", "enable", "--quiet", "--now", TIMER))
     if wanted.daily_backup:
-        yield Run(("systemctl", "start", SERVICE))
+        yield RunCommand(("systemctl", "start", SERVICE))
 
 
-def stop(record: Record, installed: Installed) -> Iterator[Step]:
+def stop_timer_steps(record: Record, installed: Installed) -> Iterator[Step]:
     """Yield the steps that stop the backup timer and service that Wherry wrote; backups stay."""
     for path in _UNITS:
         if path in installed.files and str(path) in record.files:
-            yield Stop(path.name)
+            yield StopService(path.name)
 
 
-def remove(record: Record, installed: Installed) -> Iterator[Step]:
+def remove_timer_steps(record: Record, installed: Installed) -> Iterator[Step]:
     """Yield the steps that stop the backup timer and delete its units, except hand-edited ones."""
-    yield from stop(record, installed)
+    yield from stop_timer_steps(record, installed)
     yield from (
-        Remove(path) for path in _UNITS if record.wrote(path, installed.files.get(path, ""))
+        RemovePath(path)
+        for path in _UNITS
+        if record.has_written(path, installed.files.get(path, ""))
     )

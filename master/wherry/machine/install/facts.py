@@ -8,13 +8,13 @@ from pathlib import Path
 from wherry.machine.data_directory import OF_REAL_NODES
 from wherry.machine.install import paths
 from wherry.machine.install.firewall import Firewall
-from wherry.machine.install.packages import Manager, lacking
-from wherry.machine.install.record import Node, Record
+from wherry.machine.install.packages import Manager, missing_programs
+from wherry.machine.install.record import InstalledNode, Record
 from wherry.machine.install.texts import PAUSE_IMAGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trial:
+class SmokeTestSettings:
     """The settings of the smoke test after an install, which runs a pod and resolves a DNS name.
 
     Attributes:
@@ -31,7 +31,7 @@ class Trial:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class DesiredInstallation:
     """The desired state of an installation, from the saved settings and the given flags.
 
     Attributes:
@@ -57,7 +57,7 @@ class Wanted:
     data_dir: Path
     address: str
     master: bool
-    node: Node | None
+    node: InstalledNode | None
     pod_ranges: tuple[str, ...] = ()
     pod_ranges_in_use: tuple[str, ...] = ()
     ranges: tuple[str, ...] = ()
@@ -68,7 +68,7 @@ class Wanted:
     new_ports: tuple[int, ...] = ()
     machine_file: str | None = None
     notes: tuple[str, ...] = ()
-    trial: Trial | None = None
+    trial: SmokeTestSettings | None = None
     mirror: str | None = None
     daily_backup: str | None = None
     firewall: bool | None = None
@@ -77,13 +77,13 @@ class Wanted:
     pause_image: str = PAUSE_IMAGE
 
     @property
-    def own_runtime(self) -> bool:
+    def has_own_runtime(self) -> bool:
         """Tell whether Wherry runs a containerd of its own."""
         return self.node is not None and self.node.endpoint == paths.OWN_ENDPOINT
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class InstalledRelease:
     """The version, git revision and data format of an installed copy of Wherry.
 
     The defaults describe 0.1.0, which did not record them (see `wherry.system.release`).
@@ -99,7 +99,7 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Software:
+class SoftwareEnvironment:
     """The root-owned virtual environment into which the installer copies the running Wherry.
 
     Attributes:
@@ -113,7 +113,7 @@ class Software:
 
     directory: Path
     python: str
-    release: Release = Release()
+    release: InstalledRelease = InstalledRelease()
     distributions: tuple[str, ...] = ()
     required: tuple[str, ...] = ()
     extras: tuple[str, ...] = ()
@@ -147,25 +147,25 @@ class Installed:
     own_files: tuple[Path, ...] = ()
     others: tuple[Path, ...] = ()
     environments: tuple[Path, ...] = ()
-    releases: Mapping[Path, Release] = field(default_factory=dict)
+    releases: Mapping[Path, InstalledRelease] = field(default_factory=dict)
     unit: str = ""
     overrides: tuple[Path, ...] = ()
     systemd: bool = True
     running: bool = False
     other_kubelet: str = ""
 
-    def release_of(self, environment: Path) -> Release:
+    def release_of(self, environment: Path) -> InstalledRelease:
         """Return the Wherry release in the virtual environment `environment`; 0.1.0 if unknown."""
-        return self.releases.get(environment, Release())
+        return self.releases.get(environment, InstalledRelease())
 
     @property
-    def ran_pods(self) -> bool:
+    def has_run_pods(self) -> bool:
         """Tell whether a node with real containers has used the data directory."""
         return bool(self.data & OF_REAL_NODES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class MachineFacts:
     """The observed state of the machine before an installation, for the checks and the plan.
 
     Attributes:
@@ -178,7 +178,7 @@ class Facts:
         synchronised: Whether NTP has synchronised the clock; None if timedatectl does not say.
         space: (free, total) bytes at the data directory and at `paths.LIB`.
         addresses, routes: Pairs of a network device's name and an IPv4 address or route.
-        taken: Why a port of `Wanted.listeners` cannot be used.
+        taken: Why a port of `DesiredInstallation.listeners` cannot be used.
         holder: Who has locked the data directory.
         no_runtime: Why a container runtime that is not Wherry's does not answer.
         nftables: The names of the existing nftables tables and chains.
@@ -187,7 +187,7 @@ class Facts:
     """
 
     installed: Installed = Installed()
-    software: Software
+    software: SoftwareEnvironment
     system: str = "debian"
     manager: Manager | None = "apt"
     programs: Mapping[str, str] = field(default_factory=dict)
@@ -213,13 +213,13 @@ class Facts:
     drop_ins: Mapping[Path, bytes] = field(default_factory=dict)
     runtime_config: str = ""
 
-    def lacks(self, wanted: Wanted) -> list[str]:
+    def missing_programs(self, wanted: DesiredInstallation) -> list[str]:
         """Return the programs that the installation needs and the machine does not have."""
-        return lacking(
+        return missing_programs(
             self.programs,
             master=wanted.master,
             node=wanted.node is not None,
-            own_runtime=wanted.own_runtime,
+            own_runtime=wanted.has_own_runtime,
             pip=bool(self.software.required or self.software.extras),
             addons=wanted.addons,
         )

@@ -12,7 +12,7 @@ from wherry.machine.ports import TUNNELS
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class FirewallRule:
     """A ufw or firewalld rule; only firewalld has `zone` and `kind` (`rich-rule` or `source`)."""
 
     tool: Literal["ufw", "firewalld"]
@@ -31,33 +31,33 @@ class Firewall:
     """An active firewall with its rules; `zone` is that of the machine's address in firewalld."""
 
     tool: Literal["ufw", "firewalld"]
-    rules: frozenset[Rule] = frozenset()
+    rules: frozenset[FirewallRule] = frozenset()
     zone: str = ""
 
 
-def needed(
+def required_rules(
     firewall: Firewall, subnet: str, ports: Sequence[int], pods: Sequence[str]
-) -> Iterator[Rule]:
+) -> Iterator[FirewallRule]:
     """Yield the firewall rules that open the TCP `ports` to `subnet` and trust the CIDRs `pods`."""
     if firewall.tool == "ufw":
         # The overlay admits its tunnel by itself, and from the other nodes only.
         listed = ",".join(map(str, sorted(ports)))
-        yield Rule("ufw", f"allow from {subnet} to any port {listed} proto tcp")
+        yield FirewallRule("ufw", f"allow from {subnet} to any port {listed} proto tcp")
         for cidr in pods:
             for verb in ("allow from", "route allow from", "route allow to"):
-                yield Rule("ufw", f"{verb} {cidr}")
+                yield FirewallRule("ufw", f"{verb} {cidr}")
         return
     # firewalld filters in a table of its own, where the rules of overlay and DNS do not count.
     tunnels = [(port.number, "udp") for port in TUNNELS if pods]
     for port, protocol in [*((port, "tcp") for port in sorted(ports)), *tunnels]:
         source = f'rule family="ipv4" source address="{subnet}"'
         text = f'{source} port port="{port}" protocol="{protocol}" accept'
-        yield Rule("firewalld", text, firewall.zone, "rich-rule")
+        yield FirewallRule("firewalld", text, firewall.zone, "rich-rule")
     for cidr in pods:
-        yield Rule("firewalld", cidr, "trusted", "source")
+        yield FirewallRule("firewalld", cidr, "trusted", "source")
 
 
-def commands(rule: Rule, verb: Literal["add", "remove"]) -> list[list[str]]:
+def rule_commands(rule: FirewallRule, verb: Literal["add", "remove"]) -> list[list[str]]:
     """Return the commands that add or remove a rule, for now and for later boots."""
     if rule.tool == "firewalld":
         # No --reload: it would drop what others have added at run time.
@@ -70,7 +70,7 @@ def commands(rule: Rule, verb: Literal["add", "remove"]) -> list[list[str]]:
     return [["ufw", *words[:at], "delete", *words[at:]]]
 
 
-def parse_ufw(added: str) -> frozenset[Rule]:
+def parse_ufw(added: str) -> frozenset[FirewallRule]:
     """Read the output of `ufw show added`."""
     lines = (line.removeprefix("ufw ") for line in added.splitlines() if line.startswith("ufw "))
-    return frozenset(Rule("ufw", line.partition(" comment ")[0].strip()) for line in lines)
+    return frozenset(FirewallRule("ufw", line.partition(" comment ")[0].strip()) for line in lines)

@@ -11,10 +11,10 @@ from typing import Final
 from pyroute2 import IPRoute, NetlinkError
 
 from wherry.host.ruleset import parse_save
-from wherry.machine.install.commands import ask, find, run
-from wherry.machine.install.observe import read
-from wherry.machine.install.record import Node, Record
-from wherry.machine.install.rules import leftovers, removal
+from wherry.machine.install.commands import find_program, output_or_none, run
+from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.record import InstalledNode, Record
+from wherry.machine.install.rules import iptables_removal_input, leftover_nft_objects
 
 _DEVICES: Final = re.compile(r"cni0|flannel(-v6)?\.[0-9]+|flannel-wg(-v6)?")
 _ROUTERS: Final = ("bridge", "tun", "wireguard")
@@ -22,20 +22,22 @@ _ROUTERS: Final = ("bridge", "tun", "wireguard")
 _MAIN_TABLE: Final = 254
 
 
-def remove_network(record: Record, node: Node) -> None:
+def remove_network(record: Record, node: InstalledNode) -> None:
     """Remove the pod network's packet filter rules, devices, routes and addresses.
 
     IP forwarding is turned off if it was off before the installation and no remaining bridge, tun
     or WireGuard device may need it.
     """
-    if find("iptables"):
+    if find_program("iptables"):
         run(sys.executable, "-m", "wherry.cli", "proxy", "--cleanup")
     for program in _iptables_in_use():
-        saved = parse_save(ask(f"{program}-save") or "")
-        for text in removal(saved):
+        saved = parse_save(output_or_none(f"{program}-save") or "")
+        for text in iptables_removal_input(saved):
             run(f"{program}-restore", "--noflush", "-w", "10", stdin=text)
-    for name in leftovers(ask("nft", "list", "ruleset") or "", record.nftables):
-        ask("nft", "delete", *name.split())
+    for name in leftover_nft_objects(
+        output_or_none("nft", "list", "ruleset") or "", record.nftables
+    ):
+        output_or_none("nft", "delete", *name.split())
     with IPRoute() as kernel:
         _remove_devices(kernel, node)
         _remove_routes(kernel, node)
@@ -51,13 +53,15 @@ def _iptables_in_use() -> list[str]:
     """
     found = []
     for family in ("ip", "ip6"):
-        found.append(f"{family}tables-nft" if find(f"{family}tables-nft") else f"{family}tables")
-        if read(f"/proc/net/{family}_tables_names"):
+        found.append(
+            f"{family}tables-nft" if find_program(f"{family}tables-nft") else f"{family}tables"
+        )
+        if read_text_or_empty(f"/proc/net/{family}_tables_names"):
             found.append(f"{family}tables-legacy")
     return found
 
 
-def _remove_devices(kernel: IPRoute, node: Node) -> None:
+def _remove_devices(kernel: IPRoute, node: InstalledNode) -> None:
     links = list(kernel.get_links())
     ours = {link["index"] for link in links if _DEVICES.fullmatch(link.get_attr("IFLA_IFNAME"))}
     for link in links:
@@ -69,7 +73,7 @@ def _remove_devices(kernel: IPRoute, node: Node) -> None:
             kernel.addr("del", index=address["index"], address=local, prefixlen=32)
 
 
-def _remove_routes(kernel: IPRoute, node: Node) -> None:
+def _remove_routes(kernel: IPRoute, node: InstalledNode) -> None:
     """Remove the routes to other nodes' pods that use no tunnel (host-gw)."""
     for pods in map(ip_network, node.pod_ranges):
         family = socket.AF_INET if pods.version == 4 else socket.AF_INET6

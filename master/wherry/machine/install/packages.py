@@ -54,7 +54,7 @@ _HAS_KUBECTL: Final = ("debian",)
 each version."""
 
 
-def distribution(os_release: str) -> tuple[str, Manager | None]:
+def detect_distribution(os_release: str) -> tuple[str, Manager | None]:
     """Return the ID in /etc/os-release, and the package manager if its packages are known."""
     values = {}
     for line in os_release.splitlines():
@@ -66,7 +66,7 @@ def distribution(os_release: str) -> tuple[str, Manager | None]:
     return values.get("ID", ""), "dnf" if values.get("ID") == "fedora" else None
 
 
-def lacking(
+def missing_programs(
     have: Collection[str],
     *,
     master: bool,
@@ -86,7 +86,7 @@ def lacking(
     return [name for name in wanted if name not in have]
 
 
-def essential(programs: Collection[str]) -> list[str]:
+def essential_programs(programs: Collection[str]) -> list[str]:
     """Return the members of `programs` without which no pod can run, such as containerd."""
     return [name for name in programs if name not in _OPTIONAL]
 
@@ -97,7 +97,9 @@ def packages_of(programs: Collection[str], system: str, manager: Manager) -> tup
     return tuple(filter(None, (_PACKAGES[name][manager == "dnf"] for name in known)))
 
 
-def by_hand(programs: Collection[str], system: str, manager: Manager | None) -> list[str]:
+def manual_install_hints(
+    programs: Collection[str], system: str, manager: Manager | None
+) -> list[str]:
     """Say how to get those of the optional `programs` for which no package is known."""
     ways = _BY_HAND | ({"kubectl": _KUBECTL_OF[system]} if system in _KUBECTL_OF else {})
     return [

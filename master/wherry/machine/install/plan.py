@@ -23,39 +23,39 @@ from wherry.machine.install import (
     texts,
     upgrade,
 )
-from wherry.machine.install.facts import Facts, Installed, Wanted
-from wherry.machine.install.record import Node, Record, digest
+from wherry.machine.install.facts import DesiredInstallation, Installed, MachineFacts
+from wherry.machine.install.record import InstalledNode, Record, digest
 from wherry.machine.install.steps import (
     ChangeFirewall,
-    CopyPlugins,
+    CopyCniPlugins,
     CopySoftware,
     FetchExtras,
     InstallPackages,
     Note,
-    Remember,
-    RememberPrevious,
-    Remove,
-    Restart,
-    Run,
+    RecordRollbackTarget,
+    RemovePath,
+    RestartService,
+    RunCommand,
+    SaveRecord,
     SaveSnapshot,
-    StandbyDns,
+    StartStandbyDns,
     Step,
     WaitReady,
-    Write,
+    WriteFile,
 )
 from wherry.machine.machine_file import FILE_NAME
 from wherry.machine.ports import TCP
 
-_START: Final = Restart(paths.SERVICE, texts.UP)
+_START: Final = RestartService(paths.SERVICE, texts.UP)
 
 
-def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Record:
+def initial_record(installed: Installed, data_dir: Path, node: InstalledNode | None) -> Record:
     """Return the initial `installed.json` record for a machine that has none.
 
     Files that the provisioning scripts of earlier releases wrote are recorded as Wherry's.
     """
     missing = [path for path in (*paths.DIRECTORIES, data_dir) if path not in installed.present]
-    inherited = paths.POD_TREES if installed.ran_pods else ()
+    inherited = paths.POD_TREES if installed.has_run_pods else ()
     record = Record(
         data_dir=str(data_dir), node=node, directories=tuple(map(str, (*inherited, *missing)))
     )
@@ -67,57 +67,64 @@ def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Rec
     return record
 
 
-def plan(wanted: Wanted, facts: Facts) -> list[Step]:
+def plan_install(wanted: DesiredInstallation, facts: MachineFacts) -> list[Step]:
     """Return the ordered steps that install or upgrade Wherry as `wanted` on this machine."""
     software, installed = facts.software, facts.installed
-    record = _record(wanted, facts)
-    steps: list[Step] = [Remember(record), *_software(wanted, facts, record)]
-    current = upgrade.current_copy(installed)
+    record = _updated_record(wanted, facts)
+    steps: list[Step] = [SaveRecord(record), *_software_steps(wanted, facts, record)]
+    current = upgrade.current_environment(installed)
     replaced = None if current == software.directory else current
     # A host of the provisioning scripts runs without a copy.
     is_upgrade = replaced is not None or (current is None and installed.running)
     if is_upgrade and wanted.snapshot and ("store" in installed.data or installed.on_etcd):
         steps.append(SaveSnapshot(upgrade.snapshot_file(wanted.data_dir)))
     if replaced:
-        steps.append(RememberPrevious(str(replaced)))
-    steps += _settings(wanted)
-    for path, text, mode in (*_files(wanted, facts), *daily_backup.files(record)):
-        steps += _write(Write(path, text, mode), installed, record)
+        steps.append(RecordRollbackTarget(str(replaced)))
+    steps += _settings_steps(wanted)
+    for path, text, mode in (
+        *_files_to_install(wanted, facts),
+        *daily_backup.timer_unit_files(record),
+    ):
+        steps += _write_file_steps(WriteFile(path, text, mode), installed, record)
     if wanted.daily_backup == "":
-        steps += daily_backup.remove(record, installed)
-    steps += _unused_drop_ins(wanted, facts, record)
-    steps += _mirror(wanted, installed, record)
+        steps += daily_backup.remove_timer_steps(record, installed)
+    steps += _unused_drop_in_notes(wanted, facts, record)
+    steps += _registry_mirror_steps(wanted, installed, record)
     if wanted.node and facts.knows_modules:
-        steps.append(Run(("modprobe", "--all", *texts.MODULES), needed=False))
-    steps += _firewall(wanted, facts, record)
+        steps.append(RunCommand(("modprobe", "--all", *texts.MODULES), needed=False))
+    steps += _firewall_steps(wanted, facts, record)
     if installed.systemd:
-        steps.append(Run(("systemctl", "daemon-reload")))
+        steps.append(RunCommand(("systemctl", "daemon-reload")))
     if wanted.dns and installed.running and "dns" in installed.data:
-        steps.append(StandbyDns(wanted.dns))
-    if wanted.own_runtime:
+        steps.append(StartStandbyDns(wanted.dns))
+    if wanted.has_own_runtime:
         steps.append(_restart_runtime(facts))
-    steps += [_START, _wait(wanted, facts, record, replaced, steps)]
-    steps += daily_backup.start(wanted, record, installed)
+    steps += [_START, _wait_ready_step(wanted, facts, record, replaced, steps)]
+    steps += daily_backup.start_timer_steps(wanted, record, installed)
     kept = (software.directory, replaced or Path(record.previous))
-    return steps + [Remove(old) for old in installed.environments if old not in kept]
+    return steps + [RemovePath(old) for old in installed.environments if old not in kept]
 
 
-def _settings(wanted: Wanted) -> Iterator[Step]:
+def _settings_steps(wanted: DesiredInstallation) -> Iterator[Step]:
     """Yield the steps that write `config.yaml` and then update or remove `machine.yaml`.
 
     In this order, a setting that moves is in one of the two files even after a crash.
     """
     yield from map(Note, wanted.notes)
     if wanted.settings is not None:
-        yield Write(paths.SETTINGS, wanted.settings, 0o600)
+        yield WriteFile(paths.SETTINGS, wanted.settings, 0o600)
     if wanted.machine_file:
-        yield Write(wanted.data_dir / FILE_NAME, wanted.machine_file)
+        yield WriteFile(wanted.data_dir / FILE_NAME, wanted.machine_file)
     elif wanted.machine_file == "":
-        yield Remove(wanted.data_dir / FILE_NAME)
+        yield RemovePath(wanted.data_dir / FILE_NAME)
 
 
-def _wait(
-    wanted: Wanted, facts: Facts, record: Record, replaced: Path | None, before: Sequence[Step]
+def _wait_ready_step(
+    wanted: DesiredInstallation,
+    facts: MachineFacts,
+    record: Record,
+    replaced: Path | None,
+    before: Sequence[Step],
 ) -> WaitReady:
     """Return the `WaitReady` step, including the steps that undo `before` if the start fails."""
     installed, new = facts.installed, facts.software
@@ -126,7 +133,7 @@ def _wait(
     afterwards: list[Step] = []
     advice = ""
     if replaced:
-        advice = upgrade.why_no_way_back(installed, replaced, new.release, wanted.data_dir)
+        advice = upgrade.why_rollback_impossible(installed, replaced, new.release, wanted.data_dir)
     elif Path(record.previous) in installed.environments:
         # This may be the second run of an upgrade that was interrupted, or has timed out.
         advice = "if the last upgrade is the cause: sudo wherry install --rollback"
@@ -134,16 +141,19 @@ def _wait(
         old = installed.release_of(replaced)
         advice = f"to go back to Wherry {old} in {replaced}: sudo wherry install --rollback"
         undone.append(f"the upgrade to {new.release} is undone, and Wherry {old} is ready again")
-        back += [*_earlier_program(installed, replaced, before), RememberPrevious(record.previous)]
+        back += [
+            *_revert_program_steps(installed, replaced, before),
+            RecordRollbackTarget(record.previous),
+        ]
         if str(new.directory) != record.previous:
-            afterwards.append(Remove(new.directory))
+            afterwards.append(RemovePath(new.directory))
     # A process may refuse a flag that `wherry up` only passes on: that must not cost the cluster.
     if wanted.settings is not None and wanted.old_settings:
-        back.append(Write(paths.SETTINGS, wanted.old_settings, 0o600))
+        back.append(WriteFile(paths.SETTINGS, wanted.old_settings, 0o600))
         undone.append("the earlier settings are restored")
     config = paths.CONTAINERD_CONFIG
-    if facts.runtime_config and any(isinstance(s, Write) and s.path == config for s in before):
-        back += [Write(config, facts.runtime_config, 0o600), _restart_runtime(facts)]
+    if facts.runtime_config and any(isinstance(s, WriteFile) and s.path == config for s in before):
+        back += [WriteFile(config, facts.runtime_config, 0o600), _restart_runtime(facts)]
         remedy = f": check your files in {paths.DROP_INS}" if facts.drop_ins else ""
         undone.append(f"the earlier {config.name} is restored{remedy}")
     if not back:
@@ -152,23 +162,25 @@ def _wait(
     return WaitReady(otherwise, "; ".join(undone), advice, wanted.trial)
 
 
-def _earlier_program(installed: Installed, earlier: Path, before: Sequence[Step]) -> Iterator[Step]:
+def _revert_program_steps(
+    installed: Installed, earlier: Path, before: Sequence[Step]
+) -> Iterator[Step]:
     """Yield the steps that point the launchers at the copy `earlier` and restore the old unit.
 
     The earlier version may not understand the commands of the new systemd unit.
     """
-    written = {step.path for step in before if isinstance(step, Write)}
+    written = {step.path for step in before if isinstance(step, WriteFile)}
     for path in (paths.LAUNCHER, paths.COMMAND):
         if path in written:
-            yield Write(path, texts.launcher(earlier), 0o755)
+            yield WriteFile(path, texts.render_launcher(earlier), 0o755)
     if paths.UNIT in written and installed.unit:
-        yield Write(paths.UNIT, installed.unit)
-        yield Run(("systemctl", "daemon-reload"))
+        yield WriteFile(paths.UNIT, installed.unit)
+        yield RunCommand(("systemctl", "daemon-reload"))
 
 
-def _record(wanted: Wanted, facts: Facts) -> Record:
+def _updated_record(wanted: DesiredInstallation, facts: MachineFacts) -> Record:
     installed = facts.installed
-    record = installed.record or first_record(installed, wanted.data_dir, wanted.node)
+    record = installed.record or initial_record(installed, wanted.data_dir, wanted.node)
     if installed.record is None or installed.record.node is None:
         record = replace(record, nftables=facts.nftables, forwarded=facts.forwards)
     if wanted.daily_backup is not None:
@@ -183,33 +195,37 @@ def _record(wanted: Wanted, facts: Facts) -> Record:
     )
 
 
-def _software(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Step]:
+def _software_steps(
+    wanted: DesiredInstallation, facts: MachineFacts, record: Record
+) -> Iterator[Step]:
     software = facts.software
     if facts.manager:
-        names = packages.packages_of(facts.lacks(wanted), facts.system, facts.manager)
+        names = packages.packages_of(facts.missing_programs(wanted), facts.system, facts.manager)
         if names or record.unfinished:
             yield InstallPackages(facts.manager, tuple(dict.fromkeys((*record.unfinished, *names))))
     if not software.complete:
         yield CopySoftware(software)
     if software.extras:
         yield FetchExtras(software.directory, software.extras)
-    if wanted.own_runtime:
-        yield CopyPlugins()
+    if wanted.has_own_runtime:
+        yield CopyCniPlugins()
 
 
-def _containerd(facts: Facts) -> str:
+def _containerd_path(facts: MachineFacts) -> str:
     return facts.programs.get("containerd", "/usr/bin/containerd")
 
 
-def _restart_runtime(facts: Facts) -> Restart:
-    return Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts)))
+def _restart_runtime(facts: MachineFacts) -> RestartService:
+    return RestartService(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd_path(facts)))
 
 
-def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:
+def _files_to_install(
+    wanted: DesiredInstallation, facts: MachineFacts
+) -> Iterator[tuple[Path, str, int]]:
     systemd, data = facts.installed.systemd, wanted.data_dir
     for path in (paths.LAUNCHER, paths.COMMAND):
-        yield path, texts.launcher(facts.software.directory), 0o755
-    if wanted.own_runtime:
+        yield path, texts.render_launcher(facts.software.directory), 0o755
+    if wanted.has_own_runtime:
         config = texts.containerd_config(
             data,
             # With cgroup v2 the whole hierarchy is systemd's.
@@ -218,54 +234,64 @@ def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:
             restrict_oom=not facts.may_lower_oom,
         )
         # A drop-in may hold the password of a registry.
-        yield paths.CONTAINERD_CONFIG, drop_ins.merge(config, facts.drop_ins), 0o600
-    if systemd and wanted.own_runtime:
-        yield paths.RUNTIME_UNIT, texts.runtime_unit(_containerd(facts), data), 0o644
-        yield paths.QUIET_MOUNTS, texts.quiet_mounts(), 0o644
+        yield paths.CONTAINERD_CONFIG, drop_ins.merge_drop_ins(config, facts.drop_ins), 0o600
+    if systemd and wanted.has_own_runtime:
+        yield paths.RUNTIME_UNIT, texts.render_runtime_unit(_containerd_path(facts), data), 0o644
+        yield paths.QUIET_MOUNTS, texts.render_quiet_mounts_drop_in(), 0o644
     if systemd and wanted.node:
-        yield paths.MODULES, texts.modules(), 0o644
+        yield paths.MODULES, texts.render_modules_load(), 0o644
     if systemd:
-        yield paths.UNIT, texts.unit(wanted.node.endpoint if wanted.node else None, data), 0o644
+        yield (
+            paths.UNIT,
+            texts.render_service_unit(wanted.node.endpoint if wanted.node else None, data),
+            0o644,
+        )
 
 
-def _write(write: Write, installed: Installed, record: Record) -> list[Step]:
+def _write_file_steps(write: WriteFile, installed: Installed, record: Record) -> list[Step]:
     found = installed.files.get(write.path)
     if found == digest(write.text.encode()):
         return []
-    if found is None or record.wrote(write.path, found) or write.path == paths.LAUNCHER:
+    if found is None or record.has_written(write.path, found) or write.path == paths.LAUNCHER:
         return [write]
     return [Note(f"keep {write.path}, which was modified")]
 
 
-def _unused_drop_ins(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Note]:
+def _unused_drop_in_notes(
+    wanted: DesiredInstallation, facts: MachineFacts, record: Record
+) -> Iterator[Note]:
     config = paths.CONTAINERD_CONFIG
     found = facts.installed.files.get(config)
-    if facts.drop_ins and not wanted.own_runtime:
+    if facts.drop_ins and not wanted.has_own_runtime:
         yield Note(f"{paths.DROP_INS} has no effect: Wherry runs no containerd of its own here")
-    elif facts.drop_ins and found is not None and not record.wrote(config, found):
+    elif facts.drop_ins and found is not None and not record.has_written(config, found):
         yield Note(f"{paths.DROP_INS} has no effect: move your changes there, and remove {config}")
 
 
-def _mirror(wanted: Wanted, installed: Installed, record: Record) -> list[Step]:
-    if wanted.mirror and not wanted.own_runtime:
+def _registry_mirror_steps(
+    wanted: DesiredInstallation, installed: Installed, record: Record
+) -> list[Step]:
+    if wanted.mirror and not wanted.has_own_runtime:
         return [Note("--registry-mirror has no effect: Wherry runs no containerd of its own here")]
     if wanted.mirror:
-        return _write(Write(paths.MIRROR, texts.mirror(wanted.mirror)), installed, record)
-    ours = record.wrote(paths.MIRROR, installed.files.get(paths.MIRROR, ""))
-    return [Remove(paths.MIRROR)] if wanted.mirror == "" and ours else []
+        return _write_file_steps(
+            WriteFile(paths.MIRROR, texts.render_mirror_hosts(wanted.mirror)), installed, record
+        )
+    ours = record.has_written(paths.MIRROR, installed.files.get(paths.MIRROR, ""))
+    return [RemovePath(paths.MIRROR)] if wanted.mirror == "" and ours else []
 
 
-def _firewall(wanted: Wanted, facts: Facts, record: Record) -> list[Step]:
+def _firewall_steps(wanted: DesiredInstallation, facts: MachineFacts, record: Record) -> list[Step]:
     if facts.firewall is None:
         return []
     subnets = [str(a.network) for _, a in facts.addresses if str(a.ip) == wanted.address]
-    rules: list[firewall.Rule] = []
+    rules: list[firewall.FirewallRule] = []
     if record.manages_firewall and subnets:
         shared = {port.name for port in TCP if port.clients}
         ports = [port for name, _, port in wanted.listeners if name in shared]
         ports += wanted.addon_ports
         subnet = subnets[0].removesuffix("/32")
-        rules += firewall.needed(facts.firewall, subnet, ports, wanted.pod_ranges)
+        rules += firewall.required_rules(facts.firewall, subnet, ports, wanted.pod_ranges)
     return [
         *(ChangeFirewall(rule, add=True) for rule in rules if rule not in facts.firewall.rules),
         *(ChangeFirewall(rule, add=False) for rule in record.firewall if rule not in rules),

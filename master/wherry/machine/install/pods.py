@@ -14,8 +14,8 @@ from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.install import paths
-from wherry.machine.install.commands import ask
-from wherry.machine.install.observe import read
+from wherry.machine.install.commands import output_or_none
+from wherry.machine.install.observe import read_text_or_empty
 from wherry.machine.install.services import has_systemd
 
 GRACE_S: Final = 30.0
@@ -26,14 +26,14 @@ _LOOKS: Final = 600
 _LOOK_S: Final = 0.1
 
 
-async def end_pods(endpoint: str) -> list[str]:
+async def remove_all_pods(endpoint: str) -> list[str]:
     """Stop and remove all pods through the CRI `endpoint`; return a message for each failure.
 
     The runtime also calls CNI to take down each pod's network.
     """
     failures: list[str] = []
 
-    async def end(runtime: CriRuntime, pod: RuntimePod) -> None:
+    async def remove_pod(runtime: CriRuntime, pod: RuntimePod) -> None:
         try:
             await asyncio.gather(*(runtime.stop_container(c.id, GRACE_S) for c in pod.containers))
             for sandbox in pod.sandboxes:
@@ -47,7 +47,7 @@ async def end_pods(endpoint: str) -> list[str]:
             pods = await runtime.list_pods()
             async with asyncio.TaskGroup() as group:
                 for pod in pods:
-                    group.create_task(end(runtime, pod))
+                    group.create_task(remove_pod(runtime, pod))
     except WherryError as error:
         failures.append(str(error))
     return failures
@@ -56,7 +56,7 @@ async def end_pods(endpoint: str) -> list[str]:
 def kill_shims() -> None:
     """Kill leftover shims of Wherry's containerd; Docker's have another `-address`, and stay."""
     for process in Path("/proc").glob("[0-9]*"):
-        line = read(process / "cmdline")
+        line = read_text_or_empty(process / "cmdline")
         if "containerd-shim" in line.partition("\0")[0] and f"\0-address\0{paths.SOCKET}\0" in line:
             with suppress(ProcessLookupError):
                 os.kill(int(process.name), signal.SIGKILL)
@@ -73,9 +73,9 @@ def remove_cgroups(root: str) -> None:
     parts = Path("/", root, "kubepods").parts[1:]
     if has_systemd():
         unit = "-".join(part.replace("-", "_") for part in parts) + ".slice"
-        ask("systemctl", "kill", "--signal=KILL", unit)
-        ask("systemctl", "stop", unit)
-        ask("systemctl", "revert", unit)
+        output_or_none("systemctl", "kill", "--signal=KILL", unit)
+        output_or_none("systemctl", "stop", unit)
+        output_or_none("systemctl", "revert", unit)
     names = (Path(*parts), Path("kubepods.slice")) if not root.strip("/") else (Path(*parts),)
     tops = [tree / name for tree in (_CGROUPS, *_CGROUPS.glob("*/")) for name in names]
     for _ in range(_LOOKS):
@@ -83,7 +83,7 @@ def remove_cgroups(root: str) -> None:
         if not left:
             return
         for cgroup in left:
-            for pid in filter(None, map(int, read(cgroup / "cgroup.procs").split())):
+            for pid in filter(None, map(int, read_text_or_empty(cgroup / "cgroup.procs").split())):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             with suppress(OSError):
@@ -95,21 +95,25 @@ def remove_cgroups(root: str) -> None:
 def unmount_below(directories: Iterable[Path]) -> None:
     """Unmount the pods' mounts below `directories`; disks listed in /etc/fstab stay mounted."""
     mounter = LinuxMounter()
-    rows = (line.split() for line in read("/etc/fstab").splitlines() if not line.startswith("#"))
+    rows = (
+        line.split()
+        for line in read_text_or_empty("/etc/fstab").splitlines()
+        if not line.startswith("#")
+    )
     owners = {Path(row[1].replace("\\040", " ")) for row in rows if len(row) > 1}
     for directory in directories:
         owners |= {directory.resolve(), (directory / "storage").resolve()}
-        for point in reversed(mounter.below(directory)):
+        for point in reversed(mounter.mount_points_under(directory)):
             if point not in owners:
                 mounter.unmount(point)
 
 
 def has_mounts(directory: Path) -> bool:
     """Tell whether a file system is mounted on or in a directory."""
-    return bool(LinuxMounter().below(directory))
+    return bool(LinuxMounter().mount_points_under(directory))
 
 
-async def answers(endpoint: str = paths.OWN_ENDPOINT) -> bool:
+async def is_runtime_ready(endpoint: str = paths.OWN_ENDPOINT) -> bool:
     """Tell whether a containerd can list its pods, as it can once it has recovered them."""
     with suppress(WherryError):
         async with CriRuntime(endpoint) as runtime:

@@ -6,7 +6,10 @@ from typing import Final
 
 from wherry.machine.install import paths, texts
 
-FILES: Final = {paths.MODULES: texts.modules(), paths.OLD_SYSCTL: "net.ipv4.ip_forward=1\n"}
+FILES: Final = {
+    paths.MODULES: texts.render_modules_load(),
+    paths.OLD_SYSCTL: "net.ipv4.ip_forward=1\n",
+}
 _UNIT: Final = re.compile(
     r"""\[Unit\]
 Description=Wherry: [a-z ]+

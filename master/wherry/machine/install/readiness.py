@@ -29,7 +29,7 @@ class StartFailedError(ConfigError):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class ReadinessVerdict:
     """The result of one readiness poll; the start has succeeded if both fields are empty.
 
     Attributes:
@@ -41,7 +41,7 @@ class Verdict:
     failed: str = ""
 
 
-class Readiness:
+class ReadinessTracker:
     """Decides from repeated readiness polls whether a start of `wherry up` succeeds or fails.
 
     Args:
@@ -56,16 +56,16 @@ class Readiness:
             self._needed |= {name for name in _OF_PODS if name not in failed_before}
         self._failing_since: dict[str, float] = {}
 
-    def judge(
+    def evaluate_poll(
         self, answers: Mapping[str, str | None], problems: Collection[str], now_s: float
-    ) -> Verdict:
+    ) -> ReadinessVerdict:
         """Return whether the start has succeeded, has failed or is pending, after one poll.
 
         `answers` maps each process to why it is not ready, or to None if it is ready. `problems`
         names the processes that the supervisor reports as failing.
         """
         if not answers:
-            return Verdict("'wherry up' is starting")
+            return ReadinessVerdict("'wherry up' is starting")
         waiting = {
             name: why
             for name, why in answers.items()
@@ -78,5 +78,5 @@ class Readiness:
         }
         for name, since_s in self._failing_since.items():
             if now_s - since_s >= FAILING_S:
-                return Verdict(failed=name)
-        return Verdict(next((f"{name}: {why}" for name, why in waiting.items()), ""))
+                return ReadinessVerdict(failed=name)
+        return ReadinessVerdict(next((f"{name}: {why}" for name, why in waiting.items()), ""))

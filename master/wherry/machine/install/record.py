@@ -11,10 +11,10 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
-from wherry.machine.install.firewall import Rule
+from wherry.machine.install.firewall import FirewallRule
 
 
-class Node(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class InstalledNode(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The CRI endpoint, pod CIDRs, DNS addresses and cgroup root of an installed node.
 
     They are recorded so that `wherry uninstall` needs no readable `config.yaml`.
@@ -47,20 +47,20 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """
 
     data_dir: str
-    node: Node | None = None
+    node: InstalledNode | None = None
     previous: str = ""
     upgrading: bool = False
     files: dict[str, tuple[str, ...]] = {}
     directories: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()
     unfinished: tuple[str, ...] = ()
-    firewall: tuple[Rule, ...] = ()
+    firewall: tuple[FirewallRule, ...] = ()
     manages_firewall: bool = True
     daily_backup: str = ""
     nftables: tuple[str, ...] = ()
     forwarded: bool = True
 
-    def wrote(self, path: Path, content: str) -> bool:
+    def has_written(self, path: Path, content: str) -> bool:
         """Tell whether Wherry has written a file with the digest `content` to `path`."""
         return content in self.files.get(str(path), ())
 

@@ -17,15 +17,15 @@ from wherry.machine.install.facts import Installed
 from wherry.machine.install.record import Record
 from wherry.machine.install.steps import (
     ChangeFirewall,
-    EndPods,
     Note,
-    Remember,
-    Remove,
-    RemoveEmpty,
+    RemoveEmptyDirectories,
     RemoveNetwork,
-    Run,
+    RemovePath,
+    RemovePods,
+    RunCommand,
+    SaveRecord,
     Step,
-    Stop,
+    StopService,
     Unmount,
 )
 from wherry.machine.machine_file import FILE_NAME
@@ -39,29 +39,33 @@ def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[S
 
     The `wherry` program is removed last, so that an interrupted uninstall can be run again.
     """
-    steps: list[Step] = [Stop(paths.SERVICE), *_node(record, installed)]
-    steps += daily_backup.stop(record, installed)
+    steps: list[Step] = [StopService(paths.SERVICE), *_node_removal_steps(record, installed)]
+    steps += daily_backup.stop_timer_steps(record, installed)
     steps += [ChangeFirewall(rule, add=False) for rule in record.firewall]
     if record.node or record.firewall:
-        steps.append(Remember(replace(record, node=None, firewall=())))
-    steps += _files(record, installed, purge=purge)
+        steps.append(SaveRecord(replace(record, node=None, firewall=())))
+    steps += _file_removal_steps(record, installed, purge=purge)
     if installed.systemd:
-        steps.append(Run(("systemctl", "daemon-reload")))
+        steps.append(RunCommand(("systemctl", "daemon-reload")))
     if purge:
-        steps += _data(record, installed)
-    if record.wrote(paths.COMMAND, installed.files.get(paths.COMMAND, "")):
-        steps.append(Remove(paths.COMMAND))
-    steps += [Remove(paths.LIB), *([Remove(paths.RECORD)] if purge else [])]
+        steps += _data_removal_steps(record, installed)
+    if record.has_written(paths.COMMAND, installed.files.get(paths.COMMAND, "")):
+        steps.append(RemovePath(paths.COMMAND))
+    steps += [RemovePath(paths.LIB), *([RemovePath(paths.RECORD)] if purge else [])]
     made = {
         *map(Path, record.directories),
         paths.DATA if purge else None,
         paths.QUIET_MOUNTS.parent,
     }
     empty = [path for path in (Path(record.data_dir), *paths.DIRECTORIES) if path in made]
-    return [*steps, RemoveEmpty(tuple(empty)), *_what_stays(record, installed, purge=purge)]
+    return [
+        *steps,
+        RemoveEmptyDirectories(tuple(empty)),
+        *_leftover_notes(record, installed, purge=purge),
+    ]
 
 
-def _node(record: Record, installed: Installed) -> Iterator[Step]:
+def _node_removal_steps(record: Record, installed: Installed) -> Iterator[Step]:
     node, data = record.node, Path(record.data_dir)
     if node is None:
         return
@@ -69,9 +73,9 @@ def _node(record: Record, installed: Installed) -> Iterator[Step]:
     # Both have the same names for cgroups, devices and chains.
     shared = bool(installed.other_kubelet)
     if own or not shared:
-        yield EndPods(node, cgroups=not shared)
+        yield RemovePods(node, cgroups=not shared)
     if own:
-        yield Stop(paths.RUNTIME_SERVICE)
+        yield StopService(paths.RUNTIME_SERVICE)
     places = [data / "agent", *([data / "containerd", paths.RUN] if own else [])]
     yield Unmount((*places, *([] if shared else [paths.KUBELET])))
     if shared:
@@ -79,30 +83,30 @@ def _node(record: Record, installed: Installed) -> Iterator[Step]:
     else:
         yield RemoveNetwork(record, node)
     if paths.LOGIND_DROP_IN in installed.files:
-        yield Remove(paths.LOGIND_DROP_IN)
-        yield Run(("systemctl", "kill", "--signal=HUP", "systemd-logind"), needed=False)
-    yield from map(Remove, (paths.CNI_FILE, paths.CNI_ADDRESSES, *([paths.RUN] if own else [])))
+        yield RemovePath(paths.LOGIND_DROP_IN)
+        yield RunCommand(("systemctl", "kill", "--signal=HUP", "systemd-logind"), needed=False)
+    yield from map(RemovePath, (paths.CNI_FILE, paths.CNI_ADDRESSES, *([paths.RUN] if own else [])))
 
 
-def _files(record: Record, installed: Installed, *, purge: bool) -> Iterator[Step]:
+def _file_removal_steps(record: Record, installed: Installed, *, purge: bool) -> Iterator[Step]:
     for path in map(Path, record.files):
         found = installed.files.get(path)
         stays = (paths.LAUNCHER, paths.COMMAND, *_SETTINGS, Path(record.data_dir, FILE_NAME))
         if found is None or path in stays:
             continue
-        if record.wrote(path, found):
-            yield Remove(path)
+        if record.has_written(path, found):
+            yield RemovePath(path)
         else:
             yield Note(f"keep {path}, which was modified")
     if purge:
         for path in _SETTINGS:
             if path in installed.files and (path == paths.SETTINGS or str(path) in record.files):
-                yield Remove(path)
+                yield RemovePath(path)
 
 
-def _data(record: Record, installed: Installed) -> Iterator[Step]:
+def _data_removal_steps(record: Record, installed: Installed) -> Iterator[Step]:
     data = Path(record.data_dir)
-    yield from map(Remove, installed.own_files)
+    yield from map(RemovePath, installed.own_files)
     tops = (data, paths.ETC)
     folders = {up for path in installed.own_files for up in path.parents if up.parent in tops}
     folders |= {data / name for name in installed.data & SHARED.keys()} | {paths.CERTS}
@@ -112,14 +116,14 @@ def _data(record: Record, installed: Installed) -> Iterator[Step]:
         for up in path.parents
         if any(map(up.is_relative_to, folders))
     }
-    yield RemoveEmpty(tuple(sorted(inner | folders, reverse=True)))
+    yield RemoveEmptyDirectories(tuple(sorted(inner | folders, reverse=True)))
     for name in sorted(filter(is_ours, installed.data - SHARED.keys())):
-        yield Remove(data / name)
+        yield RemovePath(data / name)
     if not installed.other_kubelet:
-        yield from (Remove(tree) for tree in paths.POD_TREES if str(tree) in record.directories)
+        yield from (RemovePath(tree) for tree in paths.POD_TREES if str(tree) in record.directories)
 
 
-def _what_stays(record: Record, installed: Installed, *, purge: bool) -> Iterator[Note]:
+def _leftover_notes(record: Record, installed: Installed, *, purge: bool) -> Iterator[Note]:
     data = Path(record.data_dir)
     if not purge:
         if "agent" in installed.data:

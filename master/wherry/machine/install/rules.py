@@ -12,7 +12,7 @@ _OF_IPTABLES: Final = re.compile(
 )
 
 
-def removal(saved: Saved) -> list[str]:
+def iptables_removal_input(saved: Saved) -> list[str]:
     """Return the inputs of iptables-restore that remove our chains, and the jumps to them.
 
     The plug-in portmap has a chain for each pod with a hostPort, named in a comment by the pod's
@@ -27,7 +27,7 @@ def removal(saved: Saved) -> list[str]:
     return diff(RuleSet({}), saved, owned=(*ours, *(() if shared else ("CNI-HOSTPORT-",))))
 
 
-def nft_objects(ruleset: str) -> dict[str, bool]:
+def parse_nft_objects(ruleset: str) -> dict[str, bool]:
     """Parse the output of `nft list ruleset` into a map of its tables, chains and sets.
 
     Each key is the name as `nft delete` takes it. The value is True if the object has content, such
@@ -48,13 +48,13 @@ def nft_objects(ruleset: str) -> dict[str, bool]:
     return found
 
 
-def leftovers(ruleset: str, before: Collection[str]) -> list[str]:
+def leftover_nft_objects(ruleset: str, before: Collection[str]) -> list[str]:
     """Return the nftables objects to delete: Wherry's tables, and empty ones of iptables-nft.
 
     `ruleset` is the output of `nft list ruleset`. The tables and chains of iptables-nft that are in
     `before` existed before the installation, and stay.
     """
-    found = nft_objects(ruleset)
+    found = parse_nft_objects(ruleset)
     idle = [n for n in found if not found[n] and n not in before and _OF_IPTABLES.fullmatch(n)]
     chains = [name for name in idle if name.startswith("chain ")]
     stay = [name for name in found if name not in chains and not name.startswith("table ")]

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from wherry.api.errors import ConfigError
-from wherry.machine.install.commands import ask, run, tail
+from wherry.machine.install.commands import indented_tail, output_or_none, run
 from wherry.machine.install.paths import SYSTEM_PATH
 from wherry.machine.install.readiness import StartFailedError
 from wherry.process.supervisor import STOP_ALL_S
@@ -17,10 +17,10 @@ from wherry.process.supervisor import STOP_ALL_S
 _LOOK_S: Final = 0.1
 
 
-class Services(Protocol):
+class SystemServices(Protocol):
     """Starts, stops and inspects system services; each method raises `ConfigError` on failure."""
 
-    def runs(self, name: str) -> bool:
+    def is_running(self, name: str) -> bool:
         """Tell whether the service `name` is running or being restarted."""
         ...
 
@@ -36,7 +36,7 @@ class Services(Protocol):
         """Tell whether the service `name` has failed since the last call of `restart`."""
         ...
 
-    def last_lines(self, name: str) -> str:
+    def log_tail(self, name: str) -> str:
         """Return the last lines of the log of the service `name`."""
         ...
 
@@ -46,65 +46,67 @@ def has_systemd() -> bool:
     return Path("/run/systemd/system").is_dir()
 
 
-def services_of(data_dir: Path) -> Services:
+def services_of(data_dir: Path) -> SystemServices:
     """Return this machine's service manager: systemd, or else detached processes in `data_dir`."""
-    return Systemd() if has_systemd() else Detached(data_dir)
+    return SystemdServices() if has_systemd() else DetachedServices(data_dir)
 
 
-class Systemd:
-    """Implements `Services` by systemctl."""
+class SystemdServices:
+    """Implements `SystemServices` by systemctl."""
 
-    def runs(self, name: str) -> bool:
+    def is_running(self, name: str) -> bool:
         """Tell whether the unit's `ActiveState` is active or activating."""
-        return self._show(name, "ActiveState") in ("active", "activating")
+        return self._unit_property(name, "ActiveState") in ("active", "activating")
 
     def restart(self, name: str, command: Sequence[str]) -> None:
         """Enable and restart the unit `name`; `command` is ignored, as the unit file has it."""
         del command
         run("systemctl", "enable", "--quiet", name)
-        ask("systemctl", "reset-failed", name)
+        output_or_none("systemctl", "reset-failed", name)
         try:
             run("systemctl", "restart", name)
         except ConfigError as error:
-            raise StartFailedError(f"{name} does not start", self.last_lines(name)) from error
+            raise StartFailedError(f"{name} does not start", self.log_tail(name)) from error
 
     def stop(self, name: str) -> None:
         """Stop and disable the unit."""
-        if self._show(name, "LoadState") == "loaded":
+        if self._unit_property(name, "LoadState") == "loaded":
             run("systemctl", "disable", "--quiet", name)
-        if self._show(name, "ActiveState") != "inactive":
+        if self._unit_property(name, "ActiveState") != "inactive":
             run("systemctl", "stop", name)
-        ask("systemctl", "reset-failed", name)
+        output_or_none("systemctl", "reset-failed", name)
 
     def has_failed(self, name: str) -> bool:
         """Tell whether the unit has stopped, or systemd has restarted it more than once.
 
         One restart is tolerated, because the second start may succeed where the first did not.
         """
-        return int(self._show(name, "NRestarts") or 0) > 1 or not self.runs(name)
+        return int(self._unit_property(name, "NRestarts") or 0) > 1 or not self.is_running(name)
 
-    def last_lines(self, name: str) -> str:
+    def log_tail(self, name: str) -> str:
         """Return the unit's last 15 lines in the journal."""
-        return tail(ask("journalctl", "--unit", name, "--lines=15", "--output=cat") or "")
+        return indented_tail(
+            output_or_none("journalctl", "--unit", name, "--lines=15", "--output=cat") or ""
+        )
 
-    def _show(self, name: str, key: str) -> str:
+    def _unit_property(self, name: str, key: str) -> str:
         return run("systemctl", "show", "--value", f"--property={key}", name).strip()
 
 
-class Detached:
-    """Implements `Services` without systemd, with DATA-DIR/run/NAME.pid and logs/NAME.log."""
+class DetachedServices:
+    """Implements `SystemServices` without systemd, with DATA-DIR/run/NAME.pid and logs/NAME.log."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data = data_dir
 
-    def runs(self, name: str) -> bool:
+    def is_running(self, name: str) -> bool:
         """Tell whether the process in the pid file of the service `name` is alive."""
         return self._pid(name) is not None
 
     def restart(self, name: str, command: Sequence[str]) -> None:
         """Stop the service `name`, and start `command` as a detached process in a new session."""
         self.stop(name)
-        pid_file, log = self._pid_file(name), self._log(name)
+        pid_file, log = self._pid_file(name), self._log_file(name)
         for path in (pid_file, log):
             path.parent.mkdir(parents=True, exist_ok=True)
         # The process writes the file itself, so none runs that the file does not name.
@@ -120,7 +122,7 @@ class Detached:
             ],
             setsid=True,
         )
-        while not self.runs(name) and os.waitpid(pid, os.WNOHANG) == (0, 0):
+        while not self.is_running(name) and os.waitpid(pid, os.WNOHANG) == (0, 0):
             time.sleep(_LOOK_S)
 
     def stop(self, name: str) -> None:
@@ -134,15 +136,15 @@ class Detached:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL if look else signal.SIGTERM)
             time.sleep(_LOOK_S)
-        raise ConfigError(f"{name} does not stop: see {self._log(name)}")
+        raise ConfigError(f"{name} does not stop: see {self._log_file(name)}")
 
     def has_failed(self, name: str) -> bool:
         """Tell whether the service's process has exited; without systemd nothing restarts it."""
-        return not self.runs(name)
+        return not self.is_running(name)
 
-    def last_lines(self, name: str) -> str:
+    def log_tail(self, name: str) -> str:
         """Return the last lines of the log file of the service `name`."""
-        return tail(self._log(name).read_text(errors="replace"))
+        return indented_tail(self._log_file(name).read_text(errors="replace"))
 
     def _pid(self, name: str) -> int | None:
         """Return the pid in the service's pid file; None if that process is gone.
@@ -151,12 +153,12 @@ class Detached:
         """
         with suppress(OSError, ValueError):
             pid = int(self._pid_file(name).read_text())
-            if Path(f"/proc/{pid}/fd/2").samefile(self._log(name)):
+            if Path(f"/proc/{pid}/fd/2").samefile(self._log_file(name)):
                 return pid
         return None
 
     def _pid_file(self, name: str) -> Path:
         return self._data / "run" / f"{name}.pid"
 
-    def _log(self, name: str) -> Path:
+    def _log_file(self, name: str) -> Path:
         return self._data / "logs" / f"{name}.log"

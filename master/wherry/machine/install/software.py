@@ -24,8 +24,8 @@ from packaging.utils import canonicalize_name
 import wherry
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
-from wherry.machine.install.commands import ask, run
-from wherry.machine.install.facts import Release, Software
+from wherry.machine.install.commands import output_or_none, run
+from wherry.machine.install.facts import InstalledRelease, SoftwareEnvironment
 from wherry.system import release
 
 EXTRAS: Final = ("explain", "dashboard", "alerts")
@@ -45,37 +45,41 @@ _ABI: Final = (
 )
 
 
-def find_software() -> Software:
+def plan_software_copy() -> SoftwareEnvironment:
     """Plan the root-owned copy of the running Wherry: its directory, Python and packages."""
-    python, abi = _interpreter()
+    python, abi = _find_root_owned_python()
     own = metadata.requires("wherry") or []
-    required, extras = for_extras(own, [""]), for_extras(own, EXTRAS)
+    required, extras = requirements_for_extras(own, [""]), requirements_for_extras(own, EXTRAS)
     same = abi == sysconfig.get_config_var("SOABI")
     content = hashlib.sha256(f"{python} {abi} {own} {release.format_file()}".encode())
-    for source, name in own_files():
+    for source, name in wherry_package_files():
         if source.suffix != ".pyc":
             content.update(f"{name} {source.stat().st_size}\n".encode() + source.read_bytes())
     if same:
-        content.update(str([(n, metadata.version(n)) for n in _closure(required)]).encode())
+        content.update(
+            str([(n, metadata.version(n)) for n in _dependency_closure(required)]).encode()
+        )
     directory = paths.LIB / content.hexdigest()[:12]
     if Path(sys.prefix).parent == paths.LIB:
         directory = Path(sys.prefix)
     complete = (directory / _COMPLETE).exists()
-    copied = _closure([*required, *extras]) if same else []
-    there = _versions(directory) if complete else {n: metadata.version(n) for n in copied}
-    missing = [each for each in required if _name(each) not in there]
-    return Software(
+    copied = _dependency_closure([*required, *extras]) if same else []
+    there = _installed_versions(directory) if complete else {n: metadata.version(n) for n in copied}
+    missing = [each for each in required if _requirement_name(each) not in there]
+    return SoftwareEnvironment(
         directory=directory,
         python=python,
-        release=Release(metadata.version("wherry"), release.revision(), release.DATA_FORMAT),
+        release=InstalledRelease(
+            metadata.version("wherry"), release.revision(), release.DATA_FORMAT
+        ),
         distributions=tuple(copied),
-        required=() if complete else (*missing, *_untested(there)),
-        extras=tuple(each for each in extras if _name(each) not in there),
+        required=() if complete else (*missing, *_packages_off_lock_file(there)),
+        extras=tuple(each for each in extras if _requirement_name(each) not in there),
         complete=complete,
     )
 
 
-def release_of(directory: Path) -> Release:
+def release_of(directory: Path) -> InstalledRelease:
     """Return the Wherry release in the virtual environment `directory`.
 
     Without `release.json`, which 0.1.0 lacks, or for an unfinished copy, assume 0.1.0.
@@ -83,11 +87,13 @@ def release_of(directory: Path) -> Release:
     for file in directory.glob(f"lib/python*/site-packages/{_RELEASE}"):
         if (directory / _COMPLETE).exists():
             found = json.loads(file.read_bytes())
-            return Release(_versions(directory)["wherry"], found["revision"], found["dataFormat"])
-    return Release()
+            return InstalledRelease(
+                _installed_versions(directory)["wherry"], found["revision"], found["dataFormat"]
+            )
+    return InstalledRelease()
 
 
-def copy(software: Software, warn: Callable[[str], None]) -> None:
+def create_environment(software: SoftwareEnvironment, warn: Callable[[str], None]) -> None:
     """Create the virtual environment that `software` describes, replacing an interrupted copy.
 
     Raises:
@@ -95,10 +101,13 @@ def copy(software: Software, warn: Callable[[str], None]) -> None:
     """
     shutil.rmtree(software.directory, ignore_errors=True)
     run(software.python, "-I", "-m", "venv", "--without-pip", str(software.directory))
-    site = _site(software.directory)
-    files = [*own_files(), *(each for name in software.distributions for each in _files(name))]
+    site = _site_packages(software.directory)
+    files = [
+        *wherry_package_files(),
+        *(each for name in software.distributions for each in _distribution_files(name)),
+    ]
     for source, name in files:
-        _copy(source, site / name)
+        _copy_file(source, site / name)
     (site / _RELEASE).write_text(release.format_file())
     about = site / f"wherry-{metadata.version('wherry')}.dist-info"
     about.mkdir()
@@ -106,7 +115,7 @@ def copy(software: Software, warn: Callable[[str], None]) -> None:
         (about / file).write_text(metadata.distribution("wherry").read_text(file) or "", "utf-8")
     try:
         if software.required:
-            fetch(software.directory, software.required, warn)
+            pip_install(software.directory, software.required, warn)
         _try_imports(software)
     except ConfigError:
         shutil.rmtree(software.directory)
@@ -115,7 +124,7 @@ def copy(software: Software, warn: Callable[[str], None]) -> None:
     (software.directory / _COMPLETE).touch()
 
 
-def _try_imports(software: Software) -> None:
+def _try_imports(software: SoftwareEnvironment) -> None:
     try:
         run(f"{software.directory}/bin/python", "-I", "-c", _IMPORTS)
     except ConfigError as error:
@@ -126,14 +135,14 @@ def _try_imports(software: Software) -> None:
         ) from error
 
 
-def fetch(directory: Path, requirements: Sequence[str], warn: Callable[[str], None]) -> None:
+def pip_install(directory: Path, requirements: Sequence[str], warn: Callable[[str], None]) -> None:
     """Install `requirements` with pip into the virtual environment `directory`.
 
     The versions of the lock files are tried first, and then any, with a warning. pip uses the
     machine's own configuration.
     """
     python = (f"{directory}/bin/python", "-I", "-m")
-    there = _versions(directory)
+    there = _installed_versions(directory)
     if "pip" not in there:
         run(*python, "ensurepip")
     options = ("--quiet", "--no-cache-dir", "--disable-pip-version-check", "--retries=2")
@@ -147,23 +156,23 @@ def fetch(directory: Path, requirements: Sequence[str], warn: Callable[[str], No
             run(*pip, f"--constraint={constraints.name}")
         except ConfigError as error:
             run(*pip)
-            if names := _untested(_versions(directory)):
+            if names := _packages_off_lock_file(_installed_versions(directory)):
                 reason = str(error).splitlines()[-1].strip()
                 warn(f"going on with untested versions of {', '.join(names)}; pip says: {reason}")
-    _remove_unread(directory)
+    _remove_unused_schemas(directory)
 
 
-def _remove_unread(directory: Path) -> None:
-    for file in list(_site(directory).glob(f"*/{_SCHEMAS}/*/*.json")):
-        if _is_unread(file):
+def _remove_unused_schemas(directory: Path) -> None:
+    for file in list(_site_packages(directory).glob(f"*/{_SCHEMAS}/*/*.json")):
+        if _is_unused_schema(file):
             file.unlink()
 
 
-def _is_unread(file: PurePath) -> bool:
+def _is_unused_schema(file: PurePath) -> bool:
     return _SCHEMAS in file.parts and file.name != "_definitions.json"
 
 
-def _untested(versions: dict[str, str]) -> list[str]:
+def _packages_off_lock_file(versions: dict[str, str]) -> list[str]:
     """Return the Python packages in `versions` for which the lock files pin another version."""
     tested = release.tested_versions()
     return sorted(
@@ -171,7 +180,7 @@ def _untested(versions: dict[str, str]) -> list[str]:
     )
 
 
-def _interpreter() -> tuple[str, str]:
+def _find_root_owned_python() -> tuple[str, str]:
     """Return the path and SOABI of a Python 3.11+ that only root can modify; ("", "") if none.
 
     The minor version of the running interpreter is preferred.
@@ -182,32 +191,36 @@ def _interpreter() -> tuple[str, str]:
         Path(sys.base_prefix, "bin", name),
         Path("/usr/bin/python3"),
     ):
-        if path.exists() and _only_roots(path) and (abi := ask(str(path), "-I", "-c", _ABI)):
+        if (
+            path.exists()
+            and _is_only_root_writable(path)
+            and (abi := output_or_none(str(path), "-I", "-c", _ABI))
+        ):
             return str(path), abi.strip()
     return "", ""
 
 
-def _only_roots(path: Path) -> bool:
+def _is_only_root_writable(path: Path) -> bool:
     real = path.resolve()
     found = (each.stat() for each in (*path.parents, real, *real.parents))
     return all(s.st_uid == 0 and not s.st_mode & (0o022 if s.st_gid else 0o002) for s in found)
 
 
-def _site(directory: Path) -> Path:
+def _site_packages(directory: Path) -> Path:
     return next(directory.glob("lib/python*/site-packages"))
 
 
-def _versions(directory: Path) -> dict[str, str]:
+def _installed_versions(directory: Path) -> dict[str, str]:
     """Return the version of each distribution in a virtual environment, by name."""
-    found = (path.stem.partition("-") for path in _site(directory).glob("*.dist-info"))
-    return {_name(name): version for name, _, version in found}
+    found = (path.stem.partition("-") for path in _site_packages(directory).glob("*.dist-info"))
+    return {_requirement_name(name): version for name, _, version in found}
 
 
-def _name(requirement: str) -> str:
+def _requirement_name(requirement: str) -> str:
     return canonicalize_name(Requirement(requirement).name)
 
 
-def for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]:
+def requirements_for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]:
     """Return the `requirements` that apply on this machine with `extras`, without their markers.
 
     The extra "" selects the package's base requirements.
@@ -224,7 +237,7 @@ def for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]:
     return found
 
 
-def _closure(requirements: Sequence[str]) -> list[str]:
+def _dependency_closure(requirements: Sequence[str]) -> list[str]:
     """Return the names of the installed Python packages that `requirements` need, transitively.
 
     Packages that are not installed are skipped.
@@ -235,16 +248,18 @@ def _closure(requirements: Sequence[str]) -> list[str]:
         if (requirement := todo.pop()) in seen:
             continue
         try:
-            needs = metadata.distribution(_name(requirement))
+            needs = metadata.distribution(_requirement_name(requirement))
         except metadata.PackageNotFoundError:
             continue
         if needs.read_text("RECORD"):  # a distribution's own packages list no files
             seen.add(requirement)
-            todo += for_extras(needs.requires or [], ["", *Requirement(requirement).extras])
-    return sorted({_name(requirement) for requirement in seen})
+            todo += requirements_for_extras(
+                needs.requires or [], ["", *Requirement(requirement).extras]
+            )
+    return sorted({_requirement_name(requirement) for requirement in seen})
 
 
-def own_files() -> Iterator[tuple[Path, Path]]:
+def wherry_package_files() -> Iterator[tuple[Path, Path]]:
     """Yield (source path, path in site-packages) for each file of Wherry and its manual.
 
     In a checkout, the `wherry` package has several source roots.
@@ -258,16 +273,16 @@ def own_files() -> Iterator[tuple[Path, Path]]:
             yield path, name
 
 
-def _files(distribution: str) -> Iterator[tuple[Path, Path]]:
+def _distribution_files(distribution: str) -> Iterator[tuple[Path, Path]]:
     for file in metadata.files(distribution) or ():
-        if _is_unread(file):
+        if _is_unused_schema(file):
             continue
         source = Path(str(file.locate()))
         if ".." not in file.parts and source.is_file():  # scripts name the user's Python
             yield source, Path(file)
 
 
-def _copy(source: Path, target: Path) -> None:
+def _copy_file(source: Path, target: Path) -> None:
     """Copy a file with mode 0644 or 0755, keeping the mtime, on which .pyc files depend."""
     status = source.stat()
     target.parent.mkdir(parents=True, exist_ok=True)

@@ -22,8 +22,8 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.dns.redirect import TABLE
-from wherry.machine.install.commands import ask, tail
-from wherry.process.health import not_ready
+from wherry.machine.install.commands import indented_tail, output_or_none
+from wherry.process.health import probe_not_ready_reason
 from wherry.process.parent import die_with_parent
 
 _LOOK_S: Final = 0.25
@@ -39,7 +39,7 @@ def standby_dns(arguments: Sequence[str], state_dir: Path) -> Iterator[None]:
     Raises:
         ConfigError: it does not become ready.
     """
-    if ask("nft", "list", "table", *TABLE.split()) is None:
+    if output_or_none("nft", "list", "table", *TABLE.split()) is None:
         raise ConfigError("the node's DNS is not running, or needs port 53 itself")
     with tempfile.TemporaryDirectory(prefix="wherry-dns-") as scratch:
         for file in state_dir.glob("*.json"):
@@ -57,7 +57,9 @@ def standby_dns(arguments: Sequence[str], state_dir: Path) -> Iterator[None]:
             )
         try:
             if not _becomes_ready(process, port):
-                raise ConfigError(f"it does not start:\n{tail(log.read_text(errors='replace'))}")
+                raise ConfigError(
+                    f"it does not start:\n{indented_tail(log.read_text(errors='replace'))}"
+                )
             yield
         finally:
             process.kill()
@@ -73,7 +75,7 @@ def _becomes_ready(process: subprocess.Popen[bytes], port: int) -> bool:
     for _ in range(_LOOKS):
         if process.poll() is not None:
             break
-        if asyncio.run(not_ready(port)) is None:
+        if asyncio.run(probe_not_ready_reason(port)) is None:
             return True
         time.sleep(_LOOK_S)
     return False

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from wherry.machine.install import paths
-from wherry.machine.install.facts import Software, Trial
-from wherry.machine.install.firewall import Rule
+from wherry.machine.install.facts import SmokeTestSettings, SoftwareEnvironment
+from wherry.machine.install.firewall import FirewallRule
 from wherry.machine.install.packages import Manager
-from wherry.machine.install.record import Node, Record
+from wherry.machine.install.record import InstalledNode, Record
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,14 +19,14 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
-class Remember:
+class SaveRecord:
     """Write `record` to `installed.json`."""
 
     record: Record
 
 
 @dataclass(frozen=True, slots=True)
-class RememberPrevious:
+class RecordRollbackTarget:
     """Record the virtual environment that `wherry install --rollback` returns to; "" for none."""
 
     directory: str
@@ -40,14 +40,14 @@ class SaveSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class StandbyDns:
+class StartStandbyDns:
     """Run a second cluster DNS server with `arguments` until the restarted processes are ready."""
 
     arguments: tuple[str, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class RunCommand:
     """Run a command; unless it is `needed`, its failure is a warning."""
 
     command: tuple[str, ...]
@@ -55,7 +55,7 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class Write:
+class WriteFile:
     """Create or replace a file."""
 
     path: Path
@@ -75,7 +75,7 @@ class InstallPackages:
 class CopySoftware:
     """Copy the running Wherry into a virtual environment that root owns."""
 
-    software: Software
+    software: SoftwareEnvironment
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class FetchExtras:
 
 
 @dataclass(frozen=True, slots=True)
-class CopyPlugins:
+class CopyCniPlugins:
     """Copy the distribution's CNI plug-ins to /opt/cni/bin.
 
     containerd 1 searches only one directory, and add-ons install their plug-ins there.
@@ -98,12 +98,12 @@ class CopyPlugins:
 class ChangeFirewall:
     """Add or remove a ufw or firewalld rule."""
 
-    rule: Rule
+    rule: FirewallRule
     add: bool
 
 
 @dataclass(frozen=True, slots=True)
-class Restart:
+class RestartService:
     """Enable a service and start it anew; `command` is for a machine without systemd."""
 
     service: str
@@ -111,7 +111,7 @@ class Restart:
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class StopService:
     """Stop and disable a service."""
 
     service: str
@@ -132,14 +132,14 @@ class WaitReady:
     otherwise: "tuple[Step, ...]" = ()
     undone: str = ""
     advice: str = ""
-    trial: Trial | None = None
+    trial: SmokeTestSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class EndPods:
+class RemovePods:
     """Stop and remove the node's pods; with `cgroups`, also kill and remove the pods' cgroups."""
 
-    node: Node
+    node: InstalledNode
     cgroups: bool = True
 
 
@@ -155,18 +155,18 @@ class RemoveNetwork:
     """Remove the pod network's packet filter rules, devices, routes and addresses."""
 
     record: Record
-    node: Node
+    node: InstalledNode
 
 
 @dataclass(frozen=True, slots=True)
-class Remove:
+class RemovePath:
     """Remove a file or a tree, but nothing on a file system that is mounted in it."""
 
     path: Path
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveEmpty:
+class RemoveEmptyDirectories:
     """Remove each of `directories` that is empty."""
 
     directories: tuple[Path, ...]
@@ -174,25 +174,25 @@ class RemoveEmpty:
 
 Step = (
     Note
-    | Remember
-    | RememberPrevious
+    | SaveRecord
+    | RecordRollbackTarget
     | SaveSnapshot
-    | StandbyDns
-    | Run
-    | Write
+    | StartStandbyDns
+    | RunCommand
+    | WriteFile
     | InstallPackages
     | CopySoftware
     | FetchExtras
-    | CopyPlugins
+    | CopyCniPlugins
     | ChangeFirewall
-    | Restart
-    | Stop
+    | RestartService
+    | StopService
     | WaitReady
-    | EndPods
+    | RemovePods
     | Unmount
     | RemoveNetwork
-    | Remove
-    | RemoveEmpty
+    | RemovePath
+    | RemoveEmptyDirectories
 )
 
 
@@ -201,17 +201,17 @@ def describe(step: Step) -> str:
     match step:
         case Note(text):
             return text
-        case Remember():
+        case SaveRecord():
             return f"record the changes in {paths.RECORD}"
-        case RememberPrevious(directory):
+        case RecordRollbackTarget(directory):
             return f"keep {directory or 'no copy'} for 'wherry install --rollback'"
         case SaveSnapshot(file):
             return f"save a snapshot to {file}"
-        case StandbyDns():
+        case StartStandbyDns():
             return "run a second DNS server during the restart"
-        case Run(command):
+        case RunCommand(command):
             return f"run {shlex.join(command)}"
-        case Write(path):
+        case WriteFile(path):
             return f"write {path}"
         case InstallPackages(_, names):
             return f"install the packages {' '.join(names)}"
@@ -221,22 +221,22 @@ def describe(step: Step) -> str:
             return f"copy {what} to {software.directory}{fetch}"
         case FetchExtras(_, requirements):
             return f"fetch the extras with pip: {' '.join(requirements)}"
-        case CopyPlugins():
+        case CopyCniPlugins():
             return (
                 f"copy the distribution's CNI plug-ins to {paths.CNI_BIN}, without overwriting "
                 "yours"
             )
         case ChangeFirewall(rule, add):
             return f"{'add to' if add else 'remove from'} {rule}"
-        case Restart(service):
+        case RestartService(service):
             return f"enable and restart {service}"
-        case Stop(service):
+        case StopService(service):
             return f"stop and disable {service}"
-        case WaitReady(trial=Trial()):
+        case WaitReady(trial=SmokeTestSettings()):
             return "wait until the processes are ready, and then try a pod and DNS"
         case WaitReady():
             return "wait until the processes are ready"
-        case EndPods(node, cgroups):
+        case RemovePods(node, cgroups):
             and_cgroups = ", and remove their cgroups" if cgroups else ""
             return f"stop the pods in {node.endpoint}{and_cgroups}"
         case Unmount(directories):
@@ -245,7 +245,7 @@ def describe(step: Step) -> str:
             return (
                 "remove the packet filter rules, devices, routes and addresses of the pod network"
             )
-        case Remove(path):
+        case RemovePath(path):
             return f"remove {path}"
-        case RemoveEmpty(directories):
+        case RemoveEmptyDirectories(directories):
             return f"remove if empty: {' '.join(map(str, directories))}"

@@ -17,7 +17,7 @@ CONTAINERD_HEAD: Final = (
 UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
 
 
-def launcher(environment: Path) -> str:
+def render_launcher(environment: Path) -> str:
     """Return the script that runs `wherry` from the virtual environment `environment`.
 
     Python's `-I` keeps a user's modules out.
@@ -25,12 +25,12 @@ def launcher(environment: Path) -> str:
     return f"#!{environment}/bin/python -I\nfrom wherry.cli.main import main\n\nmain()\n"
 
 
-def modules() -> str:
+def render_modules_load() -> str:
     """Return the /etc/modules-load.d file that loads a node's kernel modules at boot."""
     return "".join(f"{name}\n" for name in MODULES)
 
 
-def unit(endpoint: str | None, data_dir: Path) -> str:
+def render_service_unit(endpoint: str | None, data_dir: Path) -> str:
     """Return the systemd unit of `wherry up`; the CRI `endpoint` is None if no pods run here."""
     services = {paths.OWN_ENDPOINT: paths.RUNTIME_SERVICE, paths.MACHINE_ENDPOINT: "containerd"}
     runtime = f" {services[endpoint]}.service" if endpoint in services else ""
@@ -41,7 +41,7 @@ Wants=network-online.target{runtime}
 After=network-online.target{runtime}
 # Docker makes FORWARD drop by default only if it finds IP forwarding off, and Wherry turns it on.
 After=docker.service ufw.service firewalld.service
-RequiresMountsFor={quoted(data_dir)}
+RequiresMountsFor={quote_for_unit(data_dir)}
 
 [Service]
 ExecStart={" ".join(UP)}
@@ -64,13 +64,13 @@ def runtime_command(containerd: str) -> tuple[str, ...]:
     return (containerd, "--config", str(paths.CONTAINERD_CONFIG))
 
 
-def runtime_unit(containerd: str, data_dir: Path) -> str:
+def render_runtime_unit(containerd: str, data_dir: Path) -> str:
     """Return the systemd unit of Wherry's own containerd."""
     return f"""\
 {HEAD}[Unit]
 Description=Wherry's containerd
 After=network.target
-RequiresMountsFor={quoted(data_dir)}
+RequiresMountsFor={quote_for_unit(data_dir)}
 
 [Service]
 Type=notify
@@ -93,7 +93,7 @@ WantedBy=multi-user.target
 """
 
 
-def quiet_mounts() -> str:
+def render_quiet_mounts_drop_in() -> str:
     """Return the systemd drop-in that keeps mount messages out of the journal.
 
     runc 1.1 mounts its own binary for each exec probe, which would log a line every time.
@@ -108,19 +108,19 @@ def containerd_config(
     root, cri = data_dir / "containerd", 'plugins."io.containerd.grpc.v1.cri"'
     return f"""\
 {CONTAINERD_HEAD}version = 2
-root = {_toml(root)}
-state = {_toml(paths.RUN / "state")}
+root = {_toml_string(root)}
+state = {_toml_string(paths.RUN / "state")}
 
 [grpc]
-  address = {_toml(paths.SOCKET)}
+  address = {_toml_string(paths.SOCKET)}
 [plugins."io.containerd.internal.v1.opt"]
-  path = {_toml(root / "opt")}
+  path = {_toml_string(root / "opt")}
 # There is one socket for NRI on a machine, and it belongs to the machine's containerd.
 [plugins."io.containerd.nri.v1.nri"]
   disable = true
 
 [{cri}]
-  sandbox_image = {_toml(pause_image)}
+  sandbox_image = {_toml_string(pause_image)}
   restrict_oom_score_adj = {json.dumps(restrict_oom)}
   # The defaults of containerd 2, which k3s sets too.
   enable_unprivileged_ports = true
@@ -131,19 +131,19 @@ state = {_toml(paths.RUN / "state")}
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
   [{cri}.cni]
-    bin_dir = {_toml(paths.CNI_BIN)}
-    conf_dir = {_toml(paths.CNI_CONF)}
+    bin_dir = {_toml_string(paths.CNI_BIN)}
+    conf_dir = {_toml_string(paths.CNI_CONF)}
   [{cri}.containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
     [{cri}.containerd.runtimes.runc.options]
-      Root = {_toml(paths.RUN / "runc")}
+      Root = {_toml_string(paths.RUN / "runc")}
       SystemdCgroup = {json.dumps(systemd_cgroup)}
   [{cri}.registry]
-    config_path = {_toml(paths.CERTS)}
+    config_path = {_toml_string(paths.CERTS)}
 """
 
 
-def mirror(registry: str) -> str:
+def render_mirror_hosts(registry: str) -> str:
     """Return the hosts.toml that sends every pull to one registry.
 
     Raises:
@@ -151,14 +151,14 @@ def mirror(registry: str) -> str:
     """
     if not re.fullmatch(r"(https?://)?([A-Za-z0-9._-]+|\[[0-9a-fA-F:]+\])(:[0-9]+)?/?", registry):
         raise ConfigError(f"--registry-mirror {registry!r}: expected HOST:PORT or https://HOST")
-    url = _toml(registry if "://" in registry else f"http://{registry}")
+    url = _toml_string(registry if "://" in registry else f"http://{registry}")
     return f'{HEAD}server = {url}\n[host.{url}]\n  capabilities = ["pull", "resolve"]\n'
 
 
-def _toml(text: str | Path) -> str:
+def _toml_string(text: str | Path) -> str:
     return json.dumps(str(text), ensure_ascii=False)
 
 
-def quoted(path: Path) -> str:
+def quote_for_unit(path: Path) -> str:
     """Quote a path for a unit, where % begins a specifier."""
-    return _toml(path).replace("%", "%%")
+    return _toml_string(path).replace("%", "%%")

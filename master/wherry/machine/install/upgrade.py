@@ -14,17 +14,17 @@ from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.datastore.flags import ENDPOINT
 from wherry.machine.install import paths, texts
-from wherry.machine.install.facts import Installed, Release
+from wherry.machine.install.facts import Installed, InstalledRelease
 from wherry.machine.install.record import digest
-from wherry.machine.step_back.plan import Reason, plan_step_back
+from wherry.machine.step_back.plan import RefusalReason, plan_step_back
 from wherry.machine.step_back.report import format_refusal
-from wherry.machine.step_back.state import State
+from wherry.machine.step_back.state import ClusterState
 
 
-def current_copy(installed: Installed) -> Path | None:
+def current_environment(installed: Installed) -> Path | None:
     """Return the virtual environment that the unit starts; None before the first installation."""
     for directory in installed.environments:
-        if installed.files.get(paths.LAUNCHER) == digest(texts.launcher(directory).encode()):
+        if installed.files.get(paths.LAUNCHER) == digest(texts.render_launcher(directory).encode()):
             return directory
     return None
 
@@ -34,18 +34,20 @@ def snapshot_file(data_dir: Path) -> Path:
     return data_dir / BEFORE_UPGRADE
 
 
-def command_of(directory: Path) -> tuple[str, ...]:
+def wherry_command_in(directory: Path) -> tuple[str, ...]:
     """Return the command line that runs `wherry` from the virtual environment `directory`."""
     return (f"{directory}/bin/python", "-I", "-m", "wherry.cli")
 
 
-def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_dir: Path) -> str:
+def why_rollback_impossible(
+    installed: Installed, earlier: Path, newer: InstalledRelease, data_dir: Path
+) -> str:
     """Return why a rollback from `newer` to the virtual environment `earlier` is impossible.
 
     The message includes the way to go back nevertheless. Return "" if the earlier release can read
     the cluster's objects, or the machine has none.
     """
-    present = State(
+    present = ClusterState(
         flags={ENDPOINT: True} if installed.on_etcd else {},
         release=newer,
         has_store="store" in installed.data,
@@ -54,9 +56,9 @@ def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_di
     if not plan.refusals:
         return ""
     why = format_refusal(plan, plan.refusals[0])
-    if plan.refusals[0].reason is not Reason.DATA_FORMAT:
+    if plan.refusals[0].reason is not RefusalReason.DATA_FORMAT:
         return why
-    wherry = shlex.join(command_of(earlier))
+    wherry = shlex.join(wherry_command_in(earlier))
     restore = shlex.join(["restore", str(snapshot_file(data_dir)), "--data-dir", str(data_dir)])
     return (
         f"{why}. To go back, and lose all writes since "
@@ -71,7 +73,7 @@ def rollback_target(installed: Installed) -> Path:
     Raises:
         ConfigError: there is none, or it cannot read the store.
     """
-    record, current = installed.record, current_copy(installed)
+    record, current = installed.record, current_environment(installed)
     if record is None or Path(record.previous) not in installed.environments:
         raise ConfigError(
             f"{paths.LIB} has no earlier copy to go back to: run 'wherry install' of the version "
@@ -79,7 +81,7 @@ def rollback_target(installed: Installed) -> Path:
         )
     earlier, data_dir = Path(record.previous), Path(record.data_dir)
     if current and (
-        why := why_no_way_back(installed, earlier, installed.release_of(current), data_dir)
+        why := why_rollback_impossible(installed, earlier, installed.release_of(current), data_dir)
     ):
         raise ConfigError(why)
     return earlier
@@ -93,7 +95,11 @@ def rollback_command(installed: Installed, earlier: Path, arguments: Sequence[st
     `--yes` is left out, which releases up to 0.3.0 lack.
     """
     command = [
-        *command_of(earlier),
+        *wherry_command_in(earlier),
         *(word for word in arguments if word not in ("--rollback", "--yes")),
     ]
-    return command if installed.release_of(earlier) == Release() else [*command, "--no-snapshot"]
+    return (
+        command
+        if installed.release_of(earlier) == InstalledRelease()
+        else [*command, "--no-snapshot"]
+    )

@@ -17,31 +17,31 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import CONFIG_MAP
-from wherry.machine.certificates.obtain import Objects
-from wherry.machine.join.server import Address
+from wherry.machine.certificates.obtain import CreateGetApi
+from wherry.machine.join.server import ApiServerAddress
 
 GRPC_PORT_KEY: Final = "wherry.io/grpc-port"
 _GRPC_PORT: Final = 6444
 
 
-class Server(Protocol):
+class JoinTarget(Protocol):
     """The API server that a machine joins, as a source of clients with different credentials.
 
-    `wherry.machine.join.server.RestServer` implements it.
+    `wherry.machine.join.server.RestClientFactory` implements it.
     """
 
-    address: Address
+    address: ApiServerAddress
     local_address: str
 
-    def unverified(self) -> Objects:
+    def unverified_client(self) -> CreateGetApi:
         """Return a client that does not verify the server, to fetch the cluster's CA."""
         ...
 
-    def by_token(self, ca: bytes, token: str) -> Objects:
+    def token_client(self, ca: bytes, token: str) -> CreateGetApi:
         """Return a client that verifies the server by `ca`, and authenticates with a token."""
         ...
 
-    def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
+    def certificate_client(self, ca: bytes, certificate: Path, key: Path) -> CreateGetApi:
         """Return a client that verifies the server by `ca`, and authenticates with a certificate."""
         ...
 
@@ -54,7 +54,7 @@ class ClusterInfo:
     grpc_port: int
 
 
-async def cluster_info(server: Server) -> ClusterInfo:
+async def fetch_cluster_info(server: JoinTarget) -> ClusterInfo:
     """Read cluster-info from an unverified server: the caller checks the authority by the token's hash.
 
     Raises:
@@ -63,7 +63,7 @@ async def cluster_info(server: Server) -> ClusterInfo:
     """
     url = server.address.url
     try:
-        raw = await server.unverified().get(CONFIG_MAP, "cluster-info", "kube-public")
+        raw = await server.unverified_client().get(CONFIG_MAP, "cluster-info", "kube-public")
     except (NotFoundError, ForbiddenError, UnauthorizedError) as error:
         raise ConfigError(
             f"{url} does not say which cluster it is (ConfigMap kube-public/cluster-info): {error}"
@@ -73,12 +73,12 @@ async def cluster_info(server: Server) -> ClusterInfo:
             f"{url} cannot read its store: {error}; check that a quorum of the masters is up"
         ) from error
     try:
-        return read_cluster_info(orjson.loads(raw))
+        return parse_cluster_info(orjson.loads(raw))
     except ValueError as error:
         raise ConfigError(f"{url}: cannot read kube-public/cluster-info: {error}") from error
 
 
-def read_cluster_info(info: dict[str, Any]) -> ClusterInfo:
+def parse_cluster_info(info: dict[str, Any]) -> ClusterInfo:
     """Parse the CA and gRPC port out of the ConfigMap cluster-info, Wherry's or kubeadm's.
 
     Raises:

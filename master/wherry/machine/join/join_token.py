@@ -27,10 +27,10 @@ class JoinToken:
     ca_hash: str
     key: str = ""
 
-    def pins(self, ca: bytes) -> bool:
+    def matches_ca(self, ca: bytes) -> bool:
         """Tell whether the bundle `ca` has the authority of this token."""
         try:
-            return bool(ca) and bool(pinned(ca, self.ca_hash))
+            return bool(ca) and bool(find_pinned_ca(ca, self.ca_hash))
         except ConfigError:
             return False
 
@@ -77,7 +77,7 @@ def ca_fingerprint(certificate: bytes) -> str:
     return hashlib.sha256(der).hexdigest()
 
 
-def pinned(bundle: bytes, ca_hash: str) -> bytes:
+def find_pinned_ca(bundle: bytes, ca_hash: str) -> bytes:
     """Return the CA certificate in the PEM `bundle` whose SHA-256 is the token's `ca_hash`.
 
     Raises:

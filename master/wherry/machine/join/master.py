@@ -34,13 +34,13 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import SECRET
 from wherry.machine import machine_file
-from wherry.machine.certificates.pairs import Write
+from wherry.machine.certificates.pairs import FileWriter
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import FILES
 from wherry.machine.datastore.start import cluster_id
-from wherry.machine.init import PRIVATE, Cluster, initialise
-from wherry.machine.join.cluster_info import Server, cluster_info
-from wherry.machine.join.join_token import JoinToken, pinned
+from wherry.machine.init import PRIVATE, ClusterInitOptions, initialise_cluster
+from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
+from wherry.machine.join.join_token import JoinToken, find_pinned_ca
 from wherry.machine.join.master_files import (
     CLUSTER,
     FIELD,
@@ -48,26 +48,26 @@ from wherry.machine.join.master_files import (
     PUBLIC,
     SHARED,
     STORE_ID,
+    decrypt_files,
     is_manifest,
-    unseal,
 )
 from wherry.machine.join.name_check import refuse_taken_name
-from wherry.machine.layout import Host
-from wherry.machine.life_cycle import Stage, end, is_in, marker
+from wherry.machine.layout import ClusterHost
+from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
-from wherry.machine.masters.stores import Stores
+from wherry.machine.masters.stores import MasterStores
 from wherry.machine.shared.handover import parse_handover
-from wherry.pki.node import why_no_node_name
+from wherry.pki.node import why_invalid_node_name
 from wherry.pki.tls import TlsFiles
 from wherry.process.files import atomic_write
-from wherry.store.raft.record import identity
-from wherry.store.tools.files import ReadOnly
+from wherry.store.raft.record import read_wal_meta
+from wherry.store.tools.files import ReadOnlyDirectory
 
-OpenStores = Callable[[TlsFiles], Stores]
+OpenStores = Callable[[TlsFiles], MasterStores]
 
 
 class JoinMaster:
@@ -85,12 +85,12 @@ class JoinMaster:
     def __init__(
         self,
         directory: Path,
-        server: Server,
+        server: JoinTarget,
         token: JoinToken,
         stores: OpenStores,
         *,
         clock: Clock,
-        write: Write = atomic_write,
+        write: FileWriter = atomic_write,
     ) -> None:
         self._directory = directory
         self._server = server
@@ -99,17 +99,17 @@ class JoinMaster:
         self._clock = clock
         self._write = write
 
-    def complete(self, roles: Sequence[str], name: str, address: str) -> bool:
+    def is_already_joined(self, roles: Sequence[str], name: str, address: str) -> bool:
         """Tell whether this machine has already joined with these roles, name and address.
 
         An empty `name` or `address` matches the one that the machine has.
         """
         machine = parse_machine(self._read(machine_file.FILE_NAME))
-        if machine is None or is_in(self._directory, Stage.JOINING):
+        if machine is None or is_in_stage(self._directory, Stage.JOINING):
             return False
         wanted = (tuple(roles), name or machine.host.name, address or machine.host.address)
         found = (machine.roles, machine.host.name, machine.host.address)
-        return found == wanted and self._token.pins(self._read("pki/ca.crt"))
+        return found == wanted and self._token.matches_ca(self._read("pki/ca.crt"))
 
     async def run(self, roles: Sequence[str], name: str, address: str = "") -> JoinedMachine:
         """Prepare this machine to be the master `name` at `address`, and write `machine.yaml`.
@@ -121,36 +121,36 @@ class JoinMaster:
                 that is a master's, or masters that are down.
             UnavailableError: no answer.
         """
-        if why := why_no_node_name(name):
+        if why := why_invalid_node_name(name):
             raise ConfigError(why)
-        info = await cluster_info(self._server)
-        ca = pinned(info.ca, self._token.ca_hash)
+        info = await fetch_cluster_info(self._server)
+        ca = find_pinned_ca(info.ca, self._token.ca_hash)
         if "node" in roles and not self._read(f"pki/agent-{name}.crt"):
-            await refuse_taken_name(self._server.by_token(ca, self._token.bearer), name)
-        files = await self._shared(ca)
+            await refuse_taken_name(self._server.token_client(ca, self._token.bearer), name)
+        files = await self._fetch_shared_files(ca)
         cluster = parse_cluster_file(files.pop(CLUSTER))
         if cluster is None:
             raise ConfigError(f"the token {self._token.ident} does not say where the masters are")
-        host = Host(name, _own(address or self._server.local_address))
+        host = ClusterHost(name, _require_local_address(address or self._server.local_address))
         shared = parse_handover(files.pop(SHARED, b""))
-        self._keep(files)
-        self._issue(host, cluster, shared.sans)
-        masters = await self._admitted(host, cluster)
-        flags = {**cluster.flags, **shared.flags_in(self._directory)}
+        self._write_shared_files(files)
+        self._issue_certificates(host, cluster, shared.sans)
+        masters = await self._check_admission(host, cluster)
+        flags = {**cluster.flags, **shared.machine_flags(self._directory)}
         machine = JoinedMachine(host, (), tuple(roles), flags)
         remembered = ClusterFile(masters, cluster.flags)
         self._write(self._directory / cluster_file.FILE_NAME, format_cluster(remembered))
         self._write(self._directory / machine_file.FILE_NAME, format_machine(machine))
-        end(self._directory, Stage.JOINING)
+        end_stage(self._directory, Stage.JOINING)
         return machine
 
     def _read(self, name: str) -> bytes:
         return read_or_empty(self._directory / name)
 
-    async def _shared(self, ca: bytes) -> dict[str, bytes]:
+    async def _fetch_shared_files(self, ca: bytes) -> dict[str, bytes]:
         """Fetch and decrypt the files that all masters share."""
         ident, url = self._token.ident, self._server.address.url
-        api = self._server.by_token(ca, self._token.bearer)
+        api = self._server.token_client(ca, self._token.bearer)
         again = "create a new one on a master: wherry token create --role master"
         try:
             raw = await api.get(SECRET, f"bootstrap-token-{ident}", "kube-system")
@@ -165,12 +165,12 @@ class JoinMaster:
             raise UnavailableError(f"{url} cannot read its store: {error}") from error
         secret: dict[str, Any] = orjson.loads(raw)
         sealed = base64.b64decode((secret.get("data") or {}).get(FIELD, ""))
-        return unseal(sealed, bytes.fromhex(self._token.key), ident)
+        return decrypt_files(sealed, bytes.fromhex(self._token.key), ident)
 
-    def _keep(self, files: Mapping[str, bytes]) -> None:
+    def _write_shared_files(self, files: Mapping[str, bytes]) -> None:
         """Write the masters' shared keys and manifests; refuse a directory of another cluster."""
         have = self._read("pki/ca.crt")
-        if have and not self._token.pins(have):
+        if have and not self._token.matches_ca(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate ca': "
                 f"move {self._directory / 'pki'} aside and join again, or choose another --dir. The "
@@ -179,7 +179,8 @@ class JoinMaster:
         self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
         self._write(
-            marker(self._directory, Stage.JOINING), b"'wherry join' has not finished here.\n"
+            stage_marker_file(self._directory, Stage.JOINING),
+            b"'wherry join' has not finished here.\n",
         )
         if STORE_ID not in files:  # the token of an earlier release: the first answer counts
             (self._directory / STORE_ID).unlink(missing_ok=True)
@@ -200,7 +201,7 @@ class JoinMaster:
         Such a store would start again as a member of its old cluster.
         """
         store = self._directory / "store"
-        meta = identity(ReadOnly(store)) if cluster and store.is_dir() else None
+        meta = read_wal_meta(ReadOnlyDirectory(store)) if cluster and store.is_dir() else None
         if meta is not None and meta.cluster != cluster:
             raise ConfigError(
                 f"{store} belongs to cluster {meta.cluster}, and the token to {cluster}; it may "
@@ -208,18 +209,22 @@ class JoinMaster:
                 f"{meta.cluster}, and join again"
             )
 
-    def _issue(self, host: Host, cluster: ClusterFile, sans: tuple[str, ...]) -> None:
+    def _issue_certificates(
+        self, host: ClusterHost, cluster: ClusterFile, sans: tuple[str, ...]
+    ) -> None:
         """Issue this master's certificates, as `wherry up` does from then on."""
         cidr = cluster.service_cidr
         port = cluster.ports["secure"]
-        own = Cluster(self._directory, (host,), (host,), cidr, port, sans=sans)
-        initialise(own, now_s=self._clock.now())
+        own = ClusterInitOptions(self._directory, (host,), (host,), cidr, port, sans=sans)
+        initialise_cluster(own, now_s=self._clock.now())
 
-    async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
+    async def _check_admission(
+        self, host: ClusterHost, cluster: ClusterFile
+    ) -> tuple[ClusterHost, ...]:
         """Check with the store that `host` may join now; return all masters, including `host`."""
         if cluster.datastore:
-            return await _admitted_by_etcd(host, cluster, cluster_id(self._directory))
-        stores = self._stores(TlsFiles.of(self._directory, "apiserver"))
+            return await _check_admission_in_etcd(host, cluster, cluster_id(self._directory))
+        stores = self._stores(TlsFiles.for_identity(self._directory, "apiserver"))
         others = ClusterFile(
             tuple(m for m in cluster.masters if m != host) or cluster.masters, cluster.flags
         )
@@ -232,11 +237,13 @@ class JoinMaster:
         return tuple({**masters, host.name: host}.values())
 
 
-async def _admitted_by_etcd(host: Host, cluster: ClusterFile, holds: str) -> tuple[Host, ...]:
+async def _check_admission_in_etcd(
+    host: ClusterHost, cluster: ClusterFile, holds: str
+) -> tuple[ClusterHost, ...]:
     for path in filter(None, map(cluster.flags.get, FILES)):
         if not os.path.exists(str(path)):  # noqa: PTH110, ASYNC240  # never raises
             raise ConfigError(f"the cluster is on etcd: copy {path} from a master, and join again")
-    async with keys.opened(cluster.datastore, holds) as etcd:
+    async with keys.open_etcd(cluster.datastore, holds) as etcd:
         others = [each for each in await keys.read_hosts(etcd) if each != host]
     for each in others:
         if each.name == host.name or each.address == host.address:
@@ -247,7 +254,7 @@ async def _admitted_by_etcd(host: Host, cluster: ClusterFile, holds: str) -> tup
     return (*others, host)
 
 
-def _own(address: str) -> str:
+def _require_local_address(address: str) -> str:
     """Return `address` after checking that this machine has it, as its servers must bind it.
 
     Raises:

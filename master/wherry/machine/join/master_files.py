@@ -38,7 +38,7 @@ STORE_ID: Final = "store.sock.cluster"
 """The store's cluster id (`wherry.store.rpc.pin`)."""
 
 
-def seal(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) -> bytes:
+def encrypt_files(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) -> bytes:
     """Encrypt the masters' shared `files` (content by name) with AES-GCM; return base64.
 
     The result is text because all fields of a bootstrap token's Secret are.
@@ -53,8 +53,8 @@ def seal(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) ->
     return base64.b64encode(nonce + AESGCM(key).encrypt(nonce, plain, token_id.encode()))
 
 
-def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
-    """Decrypt the files that `seal` encrypted.
+def decrypt_files(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
+    """Decrypt the files that `encrypt_files` encrypted.
 
     Raises:
         ConfigError: `key` does not decrypt them, or a file that a master needs is missing.

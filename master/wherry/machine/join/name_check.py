@@ -8,12 +8,12 @@ import orjson
 
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnauthorizedError
 from wherry.api.kinds import NODE
-from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S, Objects
+from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S, CreateGetApi
 
 RETRY_S: Final = 1.0
 
 
-async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEOUT_S) -> None:
+async def refuse_taken_name(api: CreateGetApi, name: str, *, timeout_s: float = TIMEOUT_S) -> None:
     """Raise ConfigError if a Node called `name` exists and is Ready, as kubeadm does.
 
     A machine that joins again after it was installed anew gets in: its Node is no longer Ready.
@@ -39,12 +39,12 @@ async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEO
                 raise
             await asyncio.sleep(RETRY_S)
         else:
-            if why := why_taken(node):
+            if why := why_name_taken(node):
                 raise ConfigError(why)
             return
 
 
-def why_taken(node: Mapping[str, Any]) -> str:
+def why_name_taken(node: Mapping[str, Any]) -> str:
     """Return an error message if `node` is Ready, so that its name is taken; otherwise ""."""
     name, status = node["metadata"]["name"], node.get("status") or {}
     ready = {"Ready": "True"}.items() <= {

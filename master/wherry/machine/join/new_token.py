@@ -26,37 +26,39 @@ from wherry.machine.join.master_files import (
     OPTIONAL,
     REQUIRED,
     STORE_ID,
-    seal,
+    encrypt_files,
 )
-from wherry.machine.join.server import Address, RestServer
+from wherry.machine.join.server import ApiServerAddress, RestClientFactory
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.stores import masters_to_ask
 from wherry.machine.rotation.files import RECORD
-from wherry.machine.shared.handover import collect
+from wherry.machine.shared.handover import collect_handover_files
 
 
-def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, Address]:
+def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, ApiServerAddress]:
     """Create a join token for `role` and store its Secret; return it and the master's address.
 
     Raises:
         ConfigError: `directory` is no master's, or no master stores the Secret.
     """
-    files, cluster = _shared(directory)
+    files, cluster = _read_shared_files(directory)
     if role == "master" and (directory / RECORD).exists():
         raise ConfigError(
             "no master can join while 'wherry rotate' replaces the keys; 'wherry status "
             f"--data-dir {directory}' names the command that finishes it"
         )
     if role == "master":
-        files |= collect(directory, cluster)
+        files |= collect_handover_files(directory, cluster)
     key = secrets.token_bytes(KEY_BYTES) if role == "master" else b""
     token = JoinToken(
         secrets.token_hex(3), secrets.token_hex(8), ca_fingerprint(files["pki/ca.crt"]), key.hex()
     )
-    sealed = seal(files, key, secrets.token_bytes(NONCE_BYTES), token.ident) if key else b""
+    sealed = (
+        encrypt_files(files, key, secrets.token_bytes(NONCE_BYTES), token.ident) if key else b""
+    )
     expires_s = SystemClock().now() + ttl_s
     secret = token_secret(token, role, expires_s=expires_s, sealed=sealed)
-    return token, asyncio.run(_create(directory, cluster, secret))
+    return token, asyncio.run(_create_secret(directory, cluster, secret))
 
 
 def token_secret(
@@ -81,7 +83,7 @@ def token_secret(
     }
 
 
-def _shared(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
+def _read_shared_files(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
     """Read the files that masters share, and the list of masters.
 
     Raises:
@@ -108,13 +110,15 @@ def _shared(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
     return found, cluster
 
 
-async def _create(directory: Path, cluster: ClusterFile, secret: Mapping[str, Any]) -> Address:
+async def _create_secret(
+    directory: Path, cluster: ClusterFile, secret: Mapping[str, Any]
+) -> ApiServerAddress:
     """Create `secret` through this master's API server or another's; return the address used."""
     pki, body = directory / "pki", orjson.dumps(secret)
     port, lost = cluster.ports["secure"], []
     async for master in masters_to_ask(directory, cluster):
-        address = Address(master.address, port)
-        api = RestServer(address).by_certificate(
+        address = ApiServerAddress(master.address, port)
+        api = RestClientFactory(address).certificate_client(
             (pki / "ca.crt").read_bytes(), pki / "admin.crt", pki / "admin.key"
         )
         try:

@@ -25,28 +25,28 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
-from wherry.machine.certificates.obtain import TIMEOUT_S, Objects, obtain
-from wherry.machine.certificates.pairs import Pairs, Write
-from wherry.machine.join.cluster_info import Server, cluster_info
-from wherry.machine.join.join_token import JoinToken, pinned
+from wherry.machine.certificates.obtain import TIMEOUT_S, CreateGetApi, obtain_certificate
+from wherry.machine.certificates.pairs import FileWriter, KeyPairFiles
+from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
+from wherry.machine.join.join_token import JoinToken, find_pinned_ca
 from wherry.machine.join.name_check import refuse_taken_name
-from wherry.machine.join.server import address_behind
-from wherry.machine.layout import Host
+from wherry.machine.join.server import resolve_reachable_ip
+from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     FILE_NAME,
     JoinedMachine,
-    addresses_of,
-    doors,
+    endpoint_addresses,
     format_machine,
+    grpc_endpoints,
     parse_machine,
 )
 from wherry.machine.masters.lists import read_or_empty
-from wherry.machine.ranges import Ranges
-from wherry.pki.node import node_pairs, why_no_node_name
+from wherry.machine.ranges import ClusterRanges
+from wherry.pki.node import node_certificate_subjects, why_invalid_node_name
 from wherry.process.files import atomic_write
 
 
-class Join:
+class JoinNode:
     """Performs `wherry join` for a node: gets its certificates and writes `machine.yaml`.
 
     Args:
@@ -64,15 +64,15 @@ class Join:
     def __init__(
         self,
         directory: Path,
-        server: Server,
+        server: JoinTarget,
         token: JoinToken,
         *,
         clock: Clock,
         rng: Random,
-        pairs: Pairs | None = None,
-        write: Write = atomic_write,
+        pairs: KeyPairFiles | None = None,
+        write: FileWriter = atomic_write,
         timeout_s: float = TIMEOUT_S,
-        address_behind: Callable[[str, int], Awaitable[str]] = address_behind,
+        address_behind: Callable[[str, int], Awaitable[str]] = resolve_reachable_ip,
     ) -> None:
         self._address_behind = address_behind
         self._directory = directory
@@ -80,11 +80,11 @@ class Join:
         self._token = token
         self._clock = clock
         self._rng = rng
-        self._pairs = pairs or Pairs(directory / "pki", write=write)
+        self._pairs = pairs or KeyPairFiles(directory / "pki", write=write)
         self._write = write
         self._timeout_s = timeout_s
 
-    def complete(self, name: str, address: str) -> bool:
+    def is_already_joined(self, name: str, address: str) -> bool:
         """Tell whether this node has joined as `name` at `address`, with valid certificates.
 
         An empty `name` or `address` matches the one that the machine has.
@@ -102,9 +102,11 @@ class Join:
             return False
         ca = read_or_empty(self._ca_path)
         now_s = self._clock.now()
-        return self._token.pins(ca) and all(
-            self._pairs.good(file, subject, ca, now_s=now_s)
-            for file, subject in node_pairs(machine.host.name, machine.host.address).items()
+        return self._token.matches_ca(ca) and all(
+            self._pairs.is_valid(file, subject, ca, now_s=now_s)
+            for file, subject in node_certificate_subjects(
+                machine.host.name, machine.host.address
+            ).items()
         )
 
     async def run(self, name: str, address: str = "") -> JoinedMachine:
@@ -117,17 +119,17 @@ class Join:
                 node's, a request denied.
             UnavailableError: no answer.
         """
-        if why := why_no_node_name(name):
+        if why := why_invalid_node_name(name):
             raise ConfigError(why)
-        info = await cluster_info(self._server)
-        ca = pinned(info.ca, self._token.ca_hash)
+        info = await fetch_cluster_info(self._server)
+        ca = find_pinned_ca(info.ca, self._token.ca_hash)
         if not self._pairs.read(f"agent-{name}"):  # else the node of this name is this machine
-            api = self._server.by_token(ca, self._token.bearer)
+            api = self._server.token_client(ca, self._token.bearer)
             await refuse_taken_name(api, name, timeout_s=self._timeout_s)
-        self._keep_authority(ca)
-        host = Host(name, address or self._server.local_address)
-        await self._certificates(ca, host)
-        machine = await self._machine(ca, host, info.grpc_port)
+        self._save_ca(ca)
+        host = ClusterHost(name, address or self._server.local_address)
+        await self._obtain_certificates(ca, host)
+        machine = await self._build_joined_machine(ca, host, info.grpc_port)
         self._write(self._directory / FILE_NAME, format_machine(machine))
         return machine
 
@@ -135,9 +137,9 @@ class Join:
     def _ca_path(self) -> Path:
         return self._pairs.path("ca", "crt")
 
-    def _keep_authority(self, ca: bytes) -> None:
+    def _save_ca(self, ca: bytes) -> None:
         have = read_or_empty(self._ca_path)
-        if have and not self._token.pins(have):
+        if have and not self._token.matches_ca(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or the cluster has another CA "
                 f"now: remove {self._ca_path} and join again, or choose another --dir. The "
@@ -147,14 +149,14 @@ class Join:
             self._pairs.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             self._write(self._ca_path, ca)
 
-    async def _certificates(self, ca: bytes, host: Host) -> None:
-        api = self._server.by_token(ca, self._token.bearer)
-        for file, subject in node_pairs(host.name, host.address).items():
-            self._pairs.settle(file)
-            if self._pairs.good(file, subject, ca, now_s=self._clock.now()):
+    async def _obtain_certificates(self, ca: bytes, host: ClusterHost) -> None:
+        api = self._server.token_client(ca, self._token.bearer)
+        for file, subject in node_certificate_subjects(host.name, host.address).items():
+            self._pairs.finish_replacement(file)
+            if self._pairs.is_valid(file, subject, ca, now_s=self._clock.now()):
                 continue
             try:
-                certificate = await obtain(
+                certificate = await obtain_certificate(
                     api,
                     subject,
                     self._pairs.next_key(file),
@@ -171,32 +173,32 @@ class Join:
                 raise ConfigError(f"cannot ask for a certificate: {error}") from error
             self._pairs.install(file, certificate)
 
-    async def _machine(self, ca: bytes, host: Host, port: int) -> JoinedMachine:
+    async def _build_joined_machine(self, ca: bytes, host: ClusterHost, port: int) -> JoinedMachine:
         """Read the masters' gRPC addresses and the IP ranges, and return `machine.yaml`'s data.
 
         The requests use the node's new certificate.
         """
         file = f"agent-{host.name}"
         certificate, key = self._pairs.path(file, "crt"), self._pairs.path(file, "key")
-        api = self._server.by_certificate(ca, certificate, key)
+        api = self._server.certificate_client(ca, certificate, key)
         try:
             found = orjson.loads(await api.get(ENDPOINTS, "kubernetes", "default"))
-            ranges = await _ranges(api)
+            ranges = await _fetch_ip_ranges(api)
         except StatusError as error:
             raise ConfigError(f"cannot ask for the masters' addresses: {error}") from error
-        server, addresses = self._server.address.host, addresses_of(found)
+        server, addresses = self._server.address.host, endpoint_addresses(found)
         if behind := await self._address_behind(server, port):
             # The name stands for that address, so the node follows a master that gets another.
             addresses = [server, *(each for each in addresses if each != behind)]
-        masters = doors(addresses, port, first=server)
+        masters = grpc_endpoints(addresses, port, first=server)
         return JoinedMachine(host, masters, flags=ranges.flags)
 
 
-async def _ranges(api: Objects) -> Ranges:
+async def _fetch_ip_ranges(api: CreateGetApi) -> ClusterRanges:
     try:
         network = orjson.loads(await api.get(NETWORK_CONFIG, "config"))
         services = orjson.loads(await api.get(SERVICE_CIDR, "kubernetes"))["spec"]["cidrs"]
     except (ForbiddenError, NotFoundError):
-        return Ranges()  # masters of an older version
+        return ClusterRanges()  # masters of an older version
     pods = filter(None, (network["Network"], network.get("IPv6Network")))
-    return Ranges(",".join(pods), ",".join(services))
+    return ClusterRanges(",".join(pods), ",".join(services))

@@ -14,15 +14,15 @@ from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.directory import service_of
 from wherry.machine.join.join_token import JoinToken, parse_token
-from wherry.machine.join.node import Join
-from wherry.machine.join.server import RestServer, parse_address
+from wherry.machine.join.node import JoinNode
+from wherry.machine.join.server import RestClientFactory, parse_address
 from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine
 from wherry.machine.masters.lists import read_masters, read_or_empty
-from wherry.machine.remedy import Start
-from wherry.machine.settings.files import adopt
+from wherry.machine.remedy import StartMachine
+from wherry.machine.settings.files import adopt_machine_yaml
 
 
-def join(
+def join_cluster(
     directory: Path,
     token: str,
     server: str,
@@ -51,13 +51,13 @@ def join(
         )
     if parsed.key and not master:
         raise ConfigError("this token is a master token: add --role master")
-    reach = RestServer(parse_address(server))
+    reach = RestClientFactory(parse_address(server))
     have = parse_machine(read_or_empty(directory / FILE_NAME))
     as_now = have is not None and name in ("", have.host.name)
     wanted = (have.host.name, address or have.host.address) if have and as_now else (name, address)
     if master:
         return _join_master(directory, reach, parsed, tuple(dict.fromkeys(roles)), *wanted)
-    node = Join(
+    node = JoinNode(
         directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
     )
     report = _join_node(directory, node, *wanted)
@@ -69,8 +69,8 @@ def join(
     return report
 
 
-def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
-    if node.complete(name, address):
+def _join_node(directory: Path, node: JoinNode, name: str, address: str) -> str:
+    if node.is_already_joined(name, address):
         return f"{directory} is complete; nothing to do"
     _refuse_in_use(directory, name)
     if any((directory / "store").glob("*.wal")):
@@ -78,13 +78,13 @@ def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
             f"{directory} holds a master's store, which would no longer be started: choose another "
             "--dir, or remove the master first and then its store directory (see 'wherry docs masters')"
         )
-    host = _run(node.run(name or _host_name(), address), directory).host
-    return f"{host.name} is a node now; start it: {Start(service_of(directory))}"
+    host = _run_join(node.run(name or _host_name(), address), directory).host
+    return f"{host.name} is a node now; start it: {StartMachine(service_of(directory))}"
 
 
 def _join_master(
     directory: Path,
-    server: RestServer,
+    server: RestClientFactory,
     token: JoinToken,
     roles: tuple[str, ...],
     name: str,
@@ -92,15 +92,15 @@ def _join_master(
 ) -> str:
     # Here: a node need not pay for the store's client.
     from wherry.machine.join.master import JoinMaster
-    from wherry.machine.masters.stores import stores_of
+    from wherry.machine.masters.stores import make_remote_stores
 
-    stores = partial(stores_of, directory, rng=SystemRandom())
+    stores = partial(make_remote_stores, directory, rng=SystemRandom())
     master = JoinMaster(directory, server, token, stores, clock=SystemClock())
-    if master.complete(roles, name, address):
+    if master.is_already_joined(roles, name, address):
         return f"{directory} is complete; nothing to do"
     _refuse_in_use(directory, name)
-    host = _run(master.run(roles, name or _host_name(), address), directory).host
-    report = f"{host.name} can be a master now; start it: {Start(service_of(directory))}"
+    host = _run_join(master.run(roles, name or _host_name(), address), directory).host
+    report = f"{host.name} can be a master now; start it: {StartMachine(service_of(directory))}"
     if read_masters(directory).datastore:
         return report
     return (
@@ -111,19 +111,19 @@ def _join_master(
 
 def _refuse_in_use(directory: Path, name: str) -> None:
     """Raise ConfigError if a command holds the data directory, unless it is this same node."""
-    running = lock.holder(directory)
+    running = lock.current_holder(directory)
     if running and ("master" in running.roles or running.name != (name or _host_name())):
-        raise ConfigError(lock.in_use(directory, running))
+        raise ConfigError(lock.in_use_message(directory, running))
 
 
 def _host_name() -> str:
     return os.uname().nodename.lower()
 
 
-def _run(joining: Coroutine[Any, Any, JoinedMachine], directory: Path) -> JoinedMachine:
+def _run_join(joining: Coroutine[Any, Any, JoinedMachine], directory: Path) -> JoinedMachine:
     try:
         machine = asyncio.run(joining)
-        adopt(directory)
+        adopt_machine_yaml(directory)
     except OSError as error:
         raise ConfigError(f"cannot write {directory}: {error.strerror}") from error
     return machine

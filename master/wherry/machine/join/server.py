@@ -20,7 +20,7 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.client.rest_transport import NoAnswerError, UntrustedError
-from wherry.machine.certificates.obtain import Objects
+from wherry.machine.certificates.obtain import CreateGetApi
 
 TIMEOUT_S: Final = 10.0
 DEFAULT_PORT: Final = 6443
@@ -30,7 +30,7 @@ _BODY_BYTES: Final = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class ApiServerAddress:
     """HOST and PORT of an API server (REST)."""
 
     host: str
@@ -39,38 +39,38 @@ class Address:
     @property
     def url(self) -> str:
         """Return the address as a URL."""
-        return f"https://{bracketed(self.host)}:{self.port}"
+        return f"https://{bracket_ipv6(self.host)}:{self.port}"
 
 
-def parse_address(text: str) -> Address:
+def parse_address(text: str) -> ApiServerAddress:
     """Read `https://HOST[:PORT]`, `HOST:PORT` or `HOST`.
 
     Raises:
         ConfigError: the text has none of these forms.
     """
     try:
-        parts = urlsplit(text if "//" in text else f"https://{_bare(text)}")
+        parts = urlsplit(text if "//" in text else f"https://{_bracket_bare_ipv6(text)}")
         host, port = parts.hostname, parts.port
     except ValueError as error:
         raise ConfigError(f"cannot read server {text!r}: {error}") from error
     if parts.scheme != "https" or not host or parts.path not in ("", "/"):
         raise ConfigError(f"cannot read server {text!r}: expected https://HOST[:PORT]")
-    return Address(host, DEFAULT_PORT if port is None else port)
+    return ApiServerAddress(host, DEFAULT_PORT if port is None else port)
 
 
-def _bare(text: str) -> str:
+def _bracket_bare_ipv6(text: str) -> str:
     try:
-        return bracketed(str(ipaddress.ip_address(text)))
+        return bracket_ipv6(str(ipaddress.ip_address(text)))
     except ValueError:
         return text
 
 
-def bracketed(host: str) -> str:
+def bracket_ipv6(host: str) -> str:
     """Put an IPv6 address in brackets for use before `:PORT`; return other hosts unchanged."""
     return f"[{host}]" if ":" in host else host
 
 
-async def address_behind(name: str, port: int) -> str:
+async def resolve_reachable_ip(name: str, port: int) -> str:
     """Return the IP at which the host `name` accepts a connection; "" if none, or if it is an IP.
 
     The name of a load balancer may lead to the REST port only.
@@ -87,29 +87,29 @@ async def address_behind(name: str, port: int) -> str:
         return str(writer.get_extra_info("peername")[0])
 
 
-class RestServer:
+class RestClientFactory:
     """Makes REST clients for one API server, each with different credentials.
 
     After a request, `local_address` is this machine's IP address on the connection.
     """
 
-    def __init__(self, address: Address, *, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(self, address: ApiServerAddress, *, timeout_s: float = TIMEOUT_S) -> None:
         self.address = address
         self.local_address = ""
         self._timeout_s = timeout_s
 
-    def unverified(self) -> Objects:
+    def unverified_client(self) -> CreateGetApi:
         """Return a client that skips TLS verification; the caller must verify the answers."""
-        return _Client(self, ClientConfig(self.address.url, insecure=True))
+        return _RestClient(self, ClientConfig(self.address.url, insecure=True))
 
-    def by_token(self, ca: bytes, token: str) -> Objects:
+    def token_client(self, ca: bytes, token: str) -> CreateGetApi:
         """Return a client with a bearer token, which verifies servers by this authority (PEM)."""
-        return _Client(self, ClientConfig(self.address.url, ca, StaticCredentials(token=token)))
+        return _RestClient(self, ClientConfig(self.address.url, ca, StaticCredentials(token=token)))
 
-    def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
+    def certificate_client(self, ca: bytes, certificate: Path, key: Path) -> CreateGetApi:
         """Return a client that authenticates by certificate, and verifies the server by `ca`."""
         credentials = StaticCredentials(certificate=certificate, key=key)
-        return _Client(self, ClientConfig(self.address.url, ca, credentials))
+        return _RestClient(self, ClientConfig(self.address.url, ca, credentials))
 
     async def request(self, config: ClientConfig, method: str, path: str, body: bytes) -> bytes:
         """Send one request on a new connection with `config`, and return the response body.
@@ -145,8 +145,8 @@ class RestServer:
 
 
 @dataclass(frozen=True, slots=True)
-class _Client:
-    server: RestServer
+class _RestClient:
+    server: RestClientFactory
     config: ClientConfig
 
     async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:

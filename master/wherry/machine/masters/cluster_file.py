@@ -14,7 +14,7 @@ import msgspec
 import yaml
 
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.plan import PORTS, ports_from
 from wherry.machine.ranges import SERVICE_CIDR
 from wherry.process.config_file import parse_config
@@ -33,7 +33,7 @@ class ClusterFile:
         flags: Flags of `wherry up` that must be the same on every master, as `service-cidr`.
     """
 
-    masters: tuple[Host, ...]
+    masters: tuple[ClusterHost, ...]
     flags: Mapping[str, str | int] = field(default_factory=dict)
 
     @property
@@ -49,7 +49,7 @@ class ClusterFile:
     @property
     def datastore(self) -> Datastore:
         """Return the masters' etcd; it is false if they have their own store."""
-        return Datastore.of(self.flags)
+        return Datastore.from_flags(self.flags)
 
     @property
     def ports(self) -> dict[str, int]:
@@ -65,7 +65,7 @@ def format_cluster(cluster: ClusterFile) -> bytes:
     return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
 
 
-class _File(msgspec.Struct):
+class _ClusterFileSchema(msgspec.Struct):
     masters: dict[str, str]
     flags: dict[str, str | int]
 
@@ -73,9 +73,9 @@ class _File(msgspec.Struct):
 def parse_cluster_file(data: bytes) -> ClusterFile | None:
     """Parse `cluster.yaml`; return None if it is empty or, with a log line, not Wherry's."""
     try:
-        file = parse_config(data, _File, partial(log.warning, "%s: %s", FILE_NAME))
+        file = parse_config(data, _ClusterFileSchema, partial(log.warning, "%s: %s", FILE_NAME))
     except ValueError as error:
         if data:
             log.warning("%s is ignored: %s", FILE_NAME, error)
         return None
-    return ClusterFile(tuple(Host(*master) for master in file.masters.items()), file.flags)
+    return ClusterFile(tuple(ClusterHost(*master) for master in file.masters.items()), file.flags)

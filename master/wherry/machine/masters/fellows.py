@@ -12,21 +12,25 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.layout import Host
-from wherry.machine.masters.former import former_majority
+from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.former import former_quorum_message
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import Machine, at
+from wherry.machine.plan import MachineConfig, join_host_port
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.pin import pin_file, read_pin
-from wherry.store.rpc.probe import Found, NotFound, probe
+from wherry.store.rpc.probe import ProbedStore, ProbeFailure, probe
 
 LOOK_S: Final = 7.0
 _JOIN_AGAIN: Final = "'wherry docs emergencies#a-master-runs-another-cluster'"
 
 
-def judge(
-    master: Host, answer: Found | NotFound, cluster: str, member: MemberInfo | None, socket: Path
+def peer_problem(
+    master: ClusterHost,
+    answer: ProbedStore | ProbeFailure,
+    cluster: str,
+    member: MemberInfo | None,
+    socket: Path,
 ) -> str:
     """Return a message if another master runs a different cluster or is a silent learner.
 
@@ -47,25 +51,25 @@ def judge(
         f"decide which cluster to keep (see {_JOIN_AGAIN}); for this one, stop {master.name} and join "
         f"it again{remove}"
     )
-    if answer is NotFound.OTHER_AUTHORITY:
+    if answer is ProbeFailure.OTHER_AUTHORITY:
         return (
             f"{who} runs another cluster: its certificate is from another CA, as after a start "
             "with an empty data directory, or if one of the two has missed a 'wherry rotate "
             f"ca'; {keep}"
         )
-    if isinstance(answer, Found) and cluster not in ("", answer.status.cluster):
+    if isinstance(answer, ProbedStore) and cluster not in ("", answer.status.cluster):
         return (
             f"{who} runs another cluster: its cluster id is {answer.status.cluster} and not "
             f"{cluster}, as after a restore or a recovery on one of the two; {keep}"
         )
-    if answer is NotFound.SILENT and member is not None and member.learner:
+    if answer is ProbeFailure.SILENT and member is not None and member.learner:
         return (
             f"{who} is a learner and does not answer, so no other master can join; start it{remove}"
         )
     return ""
 
 
-class Fellows:
+class PeerMasterChecker:
     """Probes the other masters' stores, and reports in `problems` any that left this cluster.
 
     A problem counts when two rounds in a row have found it.
@@ -83,7 +87,7 @@ class Fellows:
         socket: Path,
         port: int,
         *,
-        others: Callable[[], Sequence[Host]],
+        others: Callable[[], Sequence[ClusterHost]],
         network: Network,
         asks_former: bool,
     ) -> None:
@@ -99,32 +103,37 @@ class Fellows:
         before: dict[str, str] = {}
         while True:
             try:
-                found = {**await self._look(), **await self._look_back()}
+                found = {**await self._check_peers(), **await self._check_former_masters()}
             except (OSError, ConfigError):
                 found = before  # between two renames of a renewal
             self.problems = {name: why for name, why in found.items() if name in before}
             before = found
             await asyncio.sleep(LOOK_S)
 
-    async def _look_back(self) -> Mapping[str, str]:
-        majority = self._asks_former and await former_majority(self._socket.parent, self._network)
+    async def _check_former_masters(self) -> Mapping[str, str]:
+        majority = self._asks_former and await former_quorum_message(
+            self._socket.parent, self._network
+        )
         text = (
             f"this master was restored, and its former masters run another cluster: {majority}; "
             f"decide which cluster to keep (see {_JOIN_AGAIN})"
         )
         return {"former-masters": text} if majority else {}
 
-    async def _look(self) -> Mapping[str, str]:
+    async def _check_peers(self) -> Mapping[str, str]:
         others = self._others()
         if not others:
             return {}
-        endpoints = [f"unix://{self._socket}", *(at(one.address, self._port) for one in others)]
+        endpoints = [
+            f"unix://{self._socket}",
+            *(join_host_port(one.address, self._port) for one in others),
+        ]
         own, *answers = await asyncio.gather(*(probe(one, self._network) for one in endpoints))
-        if isinstance(own, Found):
+        if isinstance(own, ProbedStore):
             cluster, members = own.status.cluster, {one.name: one for one in own.members}
         else:
             cluster, members = read_pin(pin_file(self._socket)), {}
-        if 2 * answers.count(NotFound.OTHER_AUTHORITY) > len(others):
+        if 2 * answers.count(ProbeFailure.OTHER_AUTHORITY) > len(others):
             # This master may be the one that is wrong, so removing the others is no advice.
             return {
                 f"master-{master.name}": (
@@ -132,26 +141,28 @@ class Fellows:
                     "from another CA; 'wherry status' says what to do"
                 )
                 for master, answer in zip(others, answers, strict=True)
-                if answer is NotFound.OTHER_AUTHORITY
+                if answer is ProbeFailure.OTHER_AUTHORITY
             }
         return {
             f"master-{master.name}": why
             for master, answer in zip(others, answers, strict=True)
-            if (why := judge(master, answer, cluster, members.get(master.name), self._socket))
+            if (
+                why := peer_problem(master, answer, cluster, members.get(master.name), self._socket)
+            )
         }
 
 
-def fellows_of(machine: Machine, network: Network) -> Fellows:
-    """Return a `Fellows` that probes the other masters listed in `machine`'s `cluster.yaml`."""
+def make_peer_checker(machine: MachineConfig, network: Network) -> PeerMasterChecker:
+    """Return a `PeerMasterChecker` that probes the other masters listed in `machine`'s `cluster.yaml`."""
 
-    def others() -> list[Host]:
+    def other_masters() -> list[ClusterHost]:
         masters = read_masters(machine.directory).masters
         return [master for master in masters if master.name != machine.host.name]
 
-    return Fellows(
+    return PeerMasterChecker(
         machine.directory / "store.sock",
         machine.ports["store-rpc"],
-        others=others,
+        others=other_masters,
         network=network,
-        asks_former=not machine.api_address,  # otherwise `ApiAddress` asks and reports them
+        asks_former=not machine.api_address,  # otherwise `FloatingApiAddress` asks and reports them
     )

@@ -9,14 +9,14 @@ from pathlib import Path
 
 from wherry.machine.data_directory import FORMER_MASTERS
 from wherry.machine.masters.cluster_file import parse_cluster_file
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.pin import pin_file, read_pin
-from wherry.store.rpc.probe import Found, probe
-from wherry.store.tools.old_cluster import majority_in
+from wherry.store.rpc.probe import ProbedStore, probe
+from wherry.store.tools.old_cluster import describe_running_quorum
 
 
-async def former_majority(directory: Path, network: Network) -> str:
+async def former_quorum_message(directory: Path, network: Network) -> str:
     """Return a message if most former masters serve another cluster, and "" otherwise.
 
     Once all of them have joined this cluster, their list is removed.
@@ -26,13 +26,15 @@ async def former_majority(directory: Path, network: Network) -> str:
     if former is None:
         return ""
     own = read_pin(pin_file(directory / "store.sock"))
-    endpoints = [at(master.address, former.ports["store-rpc"]) for master in former.masters]
+    endpoints = [
+        join_host_port(master.address, former.ports["store-rpc"]) for master in former.masters
+    ]
     answers = await asyncio.gather(*(probe(endpoint, network) for endpoint in endpoints))
     others = {
         endpoint: answer
         for endpoint, answer in zip(endpoints, answers, strict=True)
-        if not (isinstance(answer, Found) and answer.status.cluster == own)
+        if not (isinstance(answer, ProbedStore) and answer.status.cluster == own)
     }
     if not others:
         file.unlink()
-    return majority_in(others, len(endpoints) + 1)
+    return describe_running_quorum(others, len(endpoints) + 1)

@@ -16,13 +16,13 @@ from wherry.machine.datastore import keys
 from wherry.machine.datastore.start import cluster_id
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.own_name import name_in_store
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
 
 AGREE_S: Final = 15.0
@@ -33,7 +33,9 @@ _HELP: Final = (
 )
 
 
-async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -> bool:
+async def leave_store_members(
+    directory: Path, say: Callable[[str], None], *, dry_run: bool
+) -> bool:
     """Remove this master from the store's Raft members; return whether other masters remain.
 
     Raises:
@@ -45,17 +47,17 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
     if cluster.datastore and others:
         say(f"remove master {name} from the list in etcd")
         if not dry_run:
-            async with keys.opened(cluster.datastore, cluster_id(directory)) as etcd:
+            async with keys.open_etcd(cluster.datastore, cluster_id(directory)) as etcd:
                 await keys.remove_host(etcd, name)
         return False
     socket = directory / "store.sock"
     if not name or not (directory / "store").is_dir() or not (others or socket.exists()):
         return False
-    endpoints = [at(master.address, cluster.ports["store-rpc"]) for master in others]
-    tls = client_context(TlsFiles.of(directory, "apiserver")) if others else None
+    endpoints = [join_host_port(master.address, cluster.ports["store-rpc"]) for master in others]
+    tls = client_context(TlsFiles.for_identity(directory, "apiserver")) if others else None
     client = StoreClient(
         [f"unix://{socket}", *endpoints],
-        Sockets(client_tls=tls),
+        SocketNetwork(client_tls=tls),
         SystemRandom(),
         timeout_s=AGREE_S,
         pin=ClusterPin(read_pin(pin_file(socket))),
@@ -69,7 +71,7 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
             return False
         say(f"remove master {name} from the members of the store")
         if not dry_run:
-            await _remove(client, own)
+            await _remove_member(client, own)
     except UnavailableError as error:
         if not others:  # a lone master that was killed has left its socket
             return False
@@ -82,7 +84,7 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
     return True
 
 
-async def _remove(client: StoreClient, own: MemberInfo) -> None:
+async def _remove_member(client: StoreClient, own: MemberInfo) -> None:
     answer = await client.change_members(RemoveMember(own.id))
     if isinstance(answer, MemberError) and answer != NOT_FOUND:  # a repeated request finds none
         raise ConfigError(

@@ -1,6 +1,6 @@
 """Keeps a master's store a member: adds it as a learner, and promotes it when it can serve.
 
-    look at the members -> `membership.next_step` -> change them, or remember them -> look again
+    look at the members -> `membership.next_membership_change` -> change them, or remember them -> look again
 
 The list of masters goes into `cluster.yaml` and into the list of API servers that the processes of
 this machine follow. The local store is asked first, which costs nothing while nothing changes.
@@ -17,8 +17,14 @@ from typing import Final, Protocol
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.backoff import Backoff
-from wherry.machine.layout import Host
-from wherry.machine.masters.membership import Standing, masters_of, moved, next_step, why_no_voter
+from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.membership import (
+    MemberStatus,
+    address_update,
+    masters_of,
+    next_membership_change,
+    why_no_voter,
+)
 from wherry.store.members.membership import (
     NOT_IN_SYNC,
     Change,
@@ -38,8 +44,8 @@ _SURE_IF_ALONE: Final = 15
 answers until this machine's store has started and stopped it."""
 
 
-class Store(Protocol):
-    """The Raft membership calls of `StoreClient`, which `Member` uses."""
+class MembershipClient(Protocol):
+    """The Raft membership calls of `StoreClient`, which `StoreMembership` uses."""
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
         """Return the store's members; with `serializable`, as one store knows them."""
@@ -54,7 +60,7 @@ class Store(Protocol):
         ...
 
 
-class Member:
+class StoreMembership:
     """Makes this master's store a voting member, and follows the changes of the members.
 
     Args:
@@ -69,12 +75,12 @@ class Member:
 
     def __init__(
         self,
-        host: Host,
+        host: ClusterHost,
         peer_port: int,
-        masters: Sequence[Host],
+        masters: Sequence[ClusterHost],
         *,
-        connect: Callable[[Sequence[Host]], Store],
-        remember: Callable[[Sequence[Host]], None],
+        connect: Callable[[Sequence[ClusterHost]], MembershipClient],
+        remember: Callable[[Sequence[ClusterHost]], None],
         new_disk: Callable[[], bool],
         rng: Random,
         ready: Callable[[], Awaitable[None]] | None = None,
@@ -98,7 +104,7 @@ class Member:
         """Return why the other masters cannot reach this one or refuse it as a voter, or None."""
         return self._moved or self._refused
 
-    async def voter(self) -> None:
+    async def wait_until_listed(self) -> None:
         """Wait until this master's store is a voter."""
         await self._votes.wait()
 
@@ -112,34 +118,36 @@ class Member:
             store, masters = self._connect(self._masters), self._masters
             try:
                 while True:
-                    wait_s = await self._step(store)
+                    wait_s = await self._reconcile_membership(store)
                     if masters != self._masters:
                         break
                     await asyncio.sleep(wait_s)
             finally:
                 await store.close()
 
-    async def _step(self, store: Store) -> float:
+    async def _reconcile_membership(self, store: MembershipClient) -> float:
         """Read the Raft members, add or promote this master, and return the seconds to wait."""
         try:
             members = await store.members(serializable=True)
-            await self._follow_address(store, members)
-            step = self._next(members)
-            if step is not Standing.VOTER:  # the local store may be behind
+            await self._update_peer_address(store, members)
+            step = self._next_change(members)
+            if step is not MemberStatus.VOTER:  # the local store may be behind
                 members = await store.members()
-                step = self._next(members)
-            if step is Standing.VOTER:
-                self._settle(members)
+                step = self._next_change(members)
+            if step is MemberStatus.VOTER:
+                self._record_masters(members)
                 return LOOK_S
-            self._missing = self._missing + 1 if step is Standing.REMOVED else 0
-            if isinstance(step, Standing):
-                self._check_removed(_SURE_IF_ALONE if len(members) == 1 else _SURE)
+            self._missing = self._missing + 1 if step is MemberStatus.REMOVED else 0
+            if isinstance(step, MemberStatus):
+                self._raise_if_removed(_SURE_IF_ALONE if len(members) == 1 else _SURE)
                 return self._backoff.next_s()
             if isinstance(step, PromoteMember) and not await self._becomes_ready():
                 return 0.0
             got = await store.change_members(step)
         except UnavailableError as error:
-            self._say(f"the masters have no quorum, or this one cannot reach them: {error}")
+            self._log_problem_once(
+                f"the masters have no quorum, or this one cannot reach them: {error}"
+            )
             return self._backoff.next_s()
         self._refused = None
         if got == NOT_IN_SYNC:
@@ -161,12 +169,14 @@ class Member:
             return False
         return True
 
-    async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
+    async def _update_peer_address(
+        self, store: MembershipClient, members: Sequence[MemberInfo]
+    ) -> None:
         """Update this member's peer address if it has changed and the member is the only one.
 
         With several members the administrator has to do it, so only `problem` is set.
         """
-        change = moved(members, self._host, self._peer_port)
+        change = address_update(members, self._host, self._peer_port)
         self._moved = None
         if change is not None and len(members) == 1:
             await store.change_members(change)
@@ -179,10 +189,12 @@ class Member:
                 f"--peer-addr {change.peer} --socket DATA-DIR/store.sock"
             )
 
-    def _next(self, members: Sequence[MemberInfo]) -> Change | Standing:
-        return next_step(members, self._host, self._peer_port, new_disk=self._new_disk())
+    def _next_change(self, members: Sequence[MemberInfo]) -> Change | MemberStatus:
+        return next_membership_change(
+            members, self._host, self._peer_port, new_disk=self._new_disk()
+        )
 
-    def _settle(self, members: Sequence[MemberInfo]) -> None:
+    def _record_masters(self, members: Sequence[MemberInfo]) -> None:
         # The processes of this machine reach it where it listens, whatever the members say.
         masters = tuple(self._host if m.name == self._host.name else m for m in masters_of(members))
         if masters != self._masters:
@@ -193,7 +205,7 @@ class Member:
         self._votes.set()
         self._backoff.reset()
 
-    def _check_removed(self, sure: int) -> None:
+    def _raise_if_removed(self, sure: int) -> None:
         if self._missing >= sure:
             raise ConfigError(
                 f"{self._host.name} was removed from the masters; to bring it back, move its store "
@@ -201,7 +213,7 @@ class Member:
                 "'wherry docs masters#remove-a-master'"
             )
 
-    def _say(self, why: str) -> None:
+    def _log_problem_once(self, why: str) -> None:
         """Log a problem once, not at each retry."""
         if why != self._said:
             self._said = why

@@ -7,23 +7,23 @@ from random import Random
 from typing import Final, Protocol
 
 from wherry.api.errors import UnavailableError
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
-from wherry.store.rpc.probe import ANSWER_S, Found, probe
+from wherry.store.rpc.probe import ANSWER_S, ProbedStore, probe
 
 AGREE_S: Final = 10.0
 """A cluster with a majority elects a leader within this time."""
 
 
-class Stores(Protocol):
+class MasterStores(Protocol):
     """The requests of `wherry join --role master` to the running stores."""
 
     async def members(self, cluster: ClusterFile) -> tuple[Sequence[MemberInfo], set[str]]:
@@ -36,7 +36,7 @@ class Stores(Protocol):
 
 
 class RemoteStores:
-    """Queries the masters' stores for their Raft members, over TLS; implements `Stores`.
+    """Queries the masters' stores for their Raft members, over TLS; implements `MasterStores`.
 
     Args:
         tls: A client certificate that the stores accept.
@@ -55,16 +55,18 @@ class RemoteStores:
         The list is read from a majority if there is one, and otherwise from any single store.
         """
         port = cluster.ports["store-rpc"]
-        endpoints = [at(master.address, port) for master in cluster.masters]
+        endpoints = [join_host_port(master.address, port) for master in cluster.masters]
         try:
-            members = await self._ask(endpoints, AGREE_S, agreed=True)
+            members = await self._list_members(endpoints, AGREE_S, agreed=True)
         except UnavailableError:
-            members = await self._ask(endpoints, ANSWER_S, agreed=False)
+            members = await self._list_members(endpoints, ANSWER_S, agreed=False)
         hosts = masters_of(members)
-        answers = await asyncio.gather(*(self._answers(at(h.address, port)) for h in hosts))
+        answers = await asyncio.gather(
+            *(self._is_member_answering(join_host_port(h.address, port)) for h in hosts)
+        )
         return members, {h.name for h, there in zip(hosts, answers, strict=True) if there}
 
-    async def _ask(
+    async def _list_members(
         self, endpoints: Sequence[str], timeout_s: float, *, agreed: bool
     ) -> tuple[MemberInfo, ...]:
         client = StoreClient(
@@ -75,24 +77,24 @@ class RemoteStores:
         finally:
             await client.close()
 
-    async def _answers(self, endpoint: str) -> bool:
+    async def _is_member_answering(self, endpoint: str) -> bool:
         found = await probe(endpoint, self._network())
-        return isinstance(found, Found) and found.status.cluster == self._pin.cluster
+        return isinstance(found, ProbedStore) and found.status.cluster == self._pin.cluster
 
-    def _network(self) -> Sockets:
-        return Sockets(client_tls=client_context(self._tls))
+    def _network(self) -> SocketNetwork:
+        return SocketNetwork(client_tls=client_context(self._tls))
 
 
 def _cluster_id(directory: Path) -> str:
     return read_pin(pin_file(directory / "store.sock"))
 
 
-def stores_of(directory: Path, tls: TlsFiles, *, rng: Random) -> RemoteStores:
+def make_remote_stores(directory: Path, tls: TlsFiles, *, rng: Random) -> RemoteStores:
     """Return a client for the masters' stores, pinned to the cluster id kept in `directory`."""
     return RemoteStores(tls, rng=rng, cluster=_cluster_id(directory))
 
 
-async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator[Host]:
+async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator[ClusterHost]:
     """Yield the masters to send a request to: this one first, then the others of its cluster.
 
     A master whose store has another cluster id is skipped.
@@ -100,11 +102,11 @@ async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator
     A restored master has the cluster's certificates, so its API server would accept a request.
     """
     name, own = last_settings(directory).name, _cluster_id(directory)
-    tls = TlsFiles.of(directory, "admin")
+    tls = TlsFiles.for_identity(directory, "admin")
     for master in sorted(cluster.masters, key=lambda master: master.name != name):
         if own and master.name != name:
-            network = Sockets(client_tls=client_context(tls))
-            found = await probe(at(master.address, cluster.ports["store-rpc"]), network)
-            if isinstance(found, Found) and found.status.cluster != own:
+            network = SocketNetwork(client_tls=client_context(tls))
+            found = await probe(join_host_port(master.address, cluster.ports["store-rpc"]), network)
+            if isinstance(found, ProbedStore) and found.status.cluster != own:
                 continue
         yield master

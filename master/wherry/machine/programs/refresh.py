@@ -22,8 +22,8 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.install import drop_ins, paths, pods, steps, texts
 from wherry.machine.install.commands import as_root, run
-from wherry.machine.install.observe import read, read_record
-from wherry.machine.install.perform import Performer
+from wherry.machine.install.observe import read_record, read_text_or_empty
+from wherry.machine.install.perform import StepRunner
 from wherry.machine.install.services import services_of
 from wherry.machine.programs.watch import BUSY
 from wherry.system.replaced import find_listener, find_replaced_program
@@ -42,7 +42,7 @@ def refresh_programs() -> str:
     """
     if (record := read_record()) is None:
         return ""
-    Performer(record, lambda _line: None, SystemClock()).perform([steps.CopyPlugins()])
+    StepRunner(record, lambda _line: None, SystemClock()).perform([steps.CopyCniPlugins()])
     pid = find_listener(paths.SOCKET)
     if (program := find_replaced_program(pid) if pid else None) is None:
         return ""
@@ -57,7 +57,7 @@ def refresh_programs() -> str:
     services, name = services_of(Path(record.data_dir)), paths.RUNTIME_SERVICE
     services.restart(name, texts.runtime_command(str(program)))
     if not _await_cri(paths.OWN_ENDPOINT, lambda: services.has_failed(name)):
-        raise ConfigError(f"{name} does not start with {version}: {services.last_lines(name)}")
+        raise ConfigError(f"{name} does not start with {version}: {services.log_tail(name)}")
     return f"restarted {name}, which is now {version}"
 
 
@@ -69,23 +69,23 @@ def try_containerd(program: Path) -> None:
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, _TRIAL, ignore_errors=True)
         settings = tomllib.loads(paths.CONTAINERD_CONFIG.read_text())
-        config.write_text(drop_ins.isolate(settings, _TRIAL))
+        config.write_text(drop_ins.isolated_config(settings, _TRIAL))
         output = stack.enter_context(log.open("wb"))
         command = [str(program), "--config", str(config)]
         trial = stack.enter_context(subprocess.Popen(command, stdout=output, stderr=output))  # noqa: S603  # no shell
         stack.callback(trial.kill)
 
-        def has_failed() -> bool:
-            return trial.poll() is not None or bool(_CRI_FAILED.search(read(log)))
+        def has_trial_failed() -> bool:
+            return trial.poll() is not None or bool(_CRI_FAILED.search(read_text_or_empty(log)))
 
-        if not _await_cri(f"unix://{_TRIAL}/containerd.sock", has_failed):
-            found = _CRI_FAILED.search(said := read(log).strip())
+        if not _await_cri(f"unix://{_TRIAL}/containerd.sock", has_trial_failed):
+            found = _CRI_FAILED.search(said := read_text_or_empty(log).strip())
             raise ConfigError(found[0] if found else said.rpartition("\n")[2])
 
 
 def _await_cri(endpoint: str, has_failed: Callable[[], bool]) -> bool:
     deadline = SystemClock().monotonic() + _START_S
-    while not asyncio.run(pods.answers(endpoint)):
+    while not asyncio.run(pods.is_runtime_ready(endpoint)):
         if has_failed() or SystemClock().monotonic() > deadline:
             return False
         time.sleep(_LOOK_S)

@@ -76,14 +76,14 @@ class ProgramWatcher:
         """Refresh once the files have stayed the same for one look, and no package manager runs."""
         now = asyncio.get_running_loop().time
         seen: Stamps | None = None
-        handled, retry_at = _stamp_files(None) if _are_copies_newer() else None, now()
+        handled, retry_at = _stamp_files(None) if _are_plugin_copies_current() else None, now()
         while self._has_containerd:
             pid = find_listener(paths.SOCKET)
             self._containerd = find_replaced_program(pid) if pid else None
             before, seen = seen, _stamp_files(self._containerd)
             is_due = seen != handled or (self._failure and now() >= retry_at)
             if is_due and seen == before and not is_package_manager_running():
-                code, said = await _refresh()
+                code, said = await _run_refresh_script()
                 if code != BUSY:
                     self._failure = (said or f"exit code {code}") if code else ""
                     handled, retry_at = seen, now() + RETRY_S
@@ -143,7 +143,7 @@ def _stamp_files(containerd: Path | None) -> Stamps:
     return frozenset(stamps)
 
 
-def _are_copies_newer() -> bool:
+def _are_plugin_copies_current() -> bool:
     """Tell whether no plug-in has changed while Wherry was stopped. dpkg keeps a file's mtime."""
     with suppress(OSError):
         return all(
@@ -153,7 +153,7 @@ def _are_copies_newer() -> bool:
     return False
 
 
-async def _refresh() -> tuple[int, str]:
+async def _run_refresh_script() -> tuple[int, str]:
     """Run `refresh.py`; return its exit code, and its output as one line."""
     try:
         process = await asyncio.create_subprocess_exec(

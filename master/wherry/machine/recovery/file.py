@@ -33,7 +33,7 @@ _HEAD: Final = """\
 """
 
 
-class Recovery(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class RecoveryFile(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The content of a recovery file: a cluster's backup location and restic passwords.
 
     Attributes:
@@ -49,16 +49,16 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     access: dict[str, str] = {}
 
     @property
-    def masters(self) -> dict[str, bytes]:
+    def masters_secret_data(self) -> dict[str, bytes]:
         """The Secret data (repository, password, access) for the masters' restic repository."""
-        return self._data("masters", self.masters_password)
+        return self._secret_data("masters", self.masters_password)
 
     @property
-    def volumes(self) -> dict[str, bytes]:
+    def volumes_secret_data(self) -> dict[str, bytes]:
         """The Secret data (repository, password, access) for the volumes' restic repository."""
-        return self._data("volumes", self.volumes_password)
+        return self._secret_data("volumes", self.volumes_password)
 
-    def _data(self, folder: str, password: str) -> dict[str, bytes]:
+    def _secret_data(self, folder: str, password: str) -> dict[str, bytes]:
         own = {"RESTIC_REPOSITORY": f"{parse_location(self.location)}/{folder}", PASSWORD: password}
         return {key: value.encode() for key, value in {**self.access, **own}.items()}
 
@@ -71,16 +71,18 @@ def parse_location(text: str) -> str:
     """
     location = text.rstrip("/")
     if not any(re.fullmatch(form, location) for form in _FORMS.values()):
-        raise ConfigError(f"{shown(text)!r} is not a valid location: write {', or '.join(_FORMS)}")
+        raise ConfigError(
+            f"{redact_location(text)!r} is not a valid location: write {', or '.join(_FORMS)}"
+        )
     return location
 
 
-def shown(location: str) -> str:
+def redact_location(location: str) -> str:
     """Return a backup location for display, with any password in its URL replaced by `***`."""
     return re.sub(r"(//[^/:@]*):.*@", r"\1:***@", location)
 
 
-def access_of(data: Mapping[str, bytes], files: tuple[str, ...]) -> dict[str, str]:
+def storage_credentials(data: Mapping[str, bytes], files: tuple[str, ...]) -> dict[str, str]:
     """Extract the storage credentials from a backup Secret's `data`.
 
     They are its upper-case variables, except restic's repository and password, and the keys in
@@ -90,6 +92,6 @@ def access_of(data: Mapping[str, bytes], files: tuple[str, ...]) -> dict[str, st
     return {key: data[key].decode() for key in keys if key not in (PASSWORD, "RESTIC_REPOSITORY")}
 
 
-def format_recovery(recovery: Recovery) -> bytes:
+def format_recovery(recovery: RecoveryFile) -> bytes:
     """Return the content of the recovery file: YAML, below a comment that warns of its secrets."""
     return (_HEAD + yaml.safe_dump(msgspec.to_builtins(recovery), sort_keys=False)).encode()

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from wherry.addons.backup.catalogue import Snapshot, by_time
+from wherry.addons.backup.catalogue import ResticSnapshot, sort_by_time
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
@@ -21,27 +21,27 @@ from wherry.api.volumes.rehearsal import MARKER
 from wherry.client.clock import SystemClock
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
-from wherry.machine.backup.prepare import Prepared, Request, prepare_restore
+from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
-from wherry.machine.datastore.start import has_objects
+from wherry.machine.datastore.start import has_store
 from wherry.machine.install import paths, steps
-from wherry.machine.install.facts import Facts, Wanted
-from wherry.machine.install.observe import read
-from wherry.machine.install.plan import first_record
-from wherry.machine.life_cycle import Stage, end, is_in, marker
+from wherry.machine.install.facts import DesiredInstallation, MachineFacts
+from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.plan import initial_record
+from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.recovery import rehearsal
-from wherry.machine.recovery.file import ARCHIVE, Recovery, shown
+from wherry.machine.recovery.file import ARCHIVE, RecoveryFile, redact_location
 from wherry.process.files import atomic_write
 
 
-def needs_store(recovery: Recovery, directory: Path, *, rehearse: bool = False) -> bool:
+def needs_store_restore(recovery: RecoveryFile, directory: Path, *, rehearse: bool = False) -> bool:
     """Tell whether `wherry install --restore` still has to restore the store in `directory`.
 
     Raises:
         ConfigError: the machine is in a cluster that this command has not begun to restore.
     """
-    if read(marker(directory, Stage.RECOVERING)) == recovery.cluster:
-        needs = is_in(directory, Stage.RESTORING) or not has_objects(directory)
+    if read_text_or_empty(stage_marker_file(directory, Stage.RECOVERING)) == recovery.cluster:
+        needs = is_in_stage(directory, Stage.RESTORING) or not has_store(directory)
         began_as_rehearsal = (directory / MARKER).exists()
         if rehearse != began_as_rehearsal and (began_as_rehearsal or not needs):
             raise ConfigError(
@@ -59,23 +59,23 @@ def needs_store(recovery: Recovery, directory: Path, *, rehearse: bool = False) 
     return True
 
 
-def restic_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
+def restic_steps(wanted: DesiredInstallation, facts: MachineFacts) -> list[steps.Step]:
     """Return the install steps that precede fetching the archive, such as installing restic.
 
     They also write the installation's record, which has no node yet.
     """
-    found: list[steps.Step] = [_remember(wanted, facts)]
+    found: list[steps.Step] = [_save_record_step(wanted, facts)]
     if "restic" not in facts.programs and facts.manager:
         found.append(steps.InstallPackages(facts.manager, ("restic",)))
     return found
 
 
-def _remember(wanted: Wanted, facts: Facts) -> steps.Remember:
-    record = facts.installed.record or first_record(facts.installed, wanted.data_dir, None)
-    return steps.Remember(replace(record, data_dir=str(wanted.data_dir)))
+def _save_record_step(wanted: DesiredInstallation, facts: MachineFacts) -> steps.SaveRecord:
+    record = facts.installed.record or initial_record(facts.installed, wanted.data_dir, None)
+    return steps.SaveRecord(replace(record, data_dir=str(wanted.data_dir)))
 
 
-async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
+async def list_snapshots(data: dict[str, bytes]) -> list[ResticSnapshot]:
     """List the snapshots, oldest first, of the restic repository that the Secret `data` names.
 
     Raises:
@@ -83,43 +83,47 @@ async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
     """
     restic = Restic(data)
     try:
-        return by_time(await restic.snapshots(), SystemClock().now())
+        return sort_by_time(await restic.list_snapshots(), SystemClock().now())
     except ResticError as error:
-        raise ConfigError(f"cannot open {shown(restic.repository)}: {error}") from error
+        raise ConfigError(f"cannot open {redact_location(restic.repository)}: {error}") from error
 
 
-async def newest_archive(recovery: Recovery) -> Snapshot:
+async def newest_archive(recovery: RecoveryFile) -> ResticSnapshot:
     """Return the newest restic snapshot of the masters' archive, if possible not of the future.
 
     Raises:
         ConfigError: there is none.
     """
-    if found := await snapshots(recovery.masters):
+    if found := await list_snapshots(recovery.masters_secret_data):
         return found[-1]
     raise ConfigError(
-        f"{shown(recovery.location)} has no archive of the masters yet: while the cluster runs, "
+        f"{redact_location(recovery.location)} has no archive of the masters yet: while the cluster runs, "
         "'wherry volume backup --all' saves one"
     )
 
 
 def prepare_master(
-    recovery: Recovery,
-    wanted: Wanted,
-    facts: Facts,
-    request: Request,
+    recovery: RecoveryFile,
+    wanted: DesiredInstallation,
+    facts: MachineFacts,
+    request: RestoreRequest,
     say: Callable[[str], None],
     *,
     rehearse: bool,
     dry_run: bool,
-) -> Prepared:
+) -> PreparedRestore:
     """Fetch the masters' newest archive, and return its restore into the data directory.
 
     The master keeps its saved address if this machine has it and `request` names none.
     """
     directory, newest = wanted.data_dir, asyncio.run(newest_archive(recovery))
-    say(f"fetch the masters' archive {newest.id[:8]} from {shown(recovery.location)}")
+    say(f"fetch the masters' archive {newest.id[:8]} from {redact_location(recovery.location)}")
     now = SystemClock().now()
-    if ahead := [each for each in asyncio.run(snapshots(recovery.masters)) if each.is_future(now)]:
+    if ahead := [
+        each
+        for each in asyncio.run(list_snapshots(recovery.masters_secret_data))
+        if each.is_future(now)
+    ]:
         say(
             f"warning: archive {ahead[-1].id[:8]} is dated {format_time(ahead[-1].at)}, in the future, "
             f"and counts as the oldest; this machine's clock says {format_time(now)}"
@@ -133,14 +137,14 @@ def prepare_master(
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             scratch.mkdir(mode=0o700)
         fetch = ("restore", "--no-lock", newest.id, f"--target={scratch}")
-        asyncio.run(Restic(recovery.masters).run(*fetch))
+        asyncio.run(Restic(recovery.masters_secret_data).run(*fetch))
         file = next(scratch.rglob("*.tar"), directory / ARCHIVE)
         with open_archive(file) as archive:
             address = archive.contents.address
         if request.address or all(str(own.ip) != address for _, own in facts.addresses):
             address = wanted.address
         if rehearse:
-            rehearsal.rewrite(file, address)
+            rehearsal.rewrite_for_rehearsal(file, address)
         return prepare_restore(file, directory, dataclasses.replace(request, address=address))
     except OSError as error:
         raise ConfigError(f"cannot write to {scratch.parent}: {error.strerror}") from error
@@ -148,17 +152,19 @@ def prepare_master(
         shutil.rmtree(scratch, ignore_errors=True)
 
 
-def restore_master(recovery: Recovery, prepared: Prepared, say: Callable[[str], None]) -> None:
+def restore_master(
+    recovery: RecoveryFile, prepared: PreparedRestore, say: Callable[[str], None]
+) -> None:
     """Write the restore of `prepare_master`."""
     directory, address = prepared.directory, prepared.host.address
     try:
-        atomic_write(marker(directory, Stage.RECOVERING), recovery.cluster.encode())
+        atomic_write(stage_marker_file(directory, Stage.RECOVERING), recovery.cluster.encode())
         done = perform_restore(prepared)
     except OSError as error:
         raise ConfigError(f"cannot write to {directory}: {error.strerror}") from error
     finally:
-        if not has_objects(directory) and not is_in(directory, Stage.RESTORING):
-            end(directory, Stage.RECOVERING)
+        if not has_store(directory) and not is_in_stage(directory, Stage.RESTORING):
+            end_stage(directory, Stage.RECOVERING)
     saved = format_time(done.saved_at)
     say(f"restored master {done.host.name} at {address}: {done.keys} keys, saved at {saved}")
     for note in done.notes:
@@ -168,7 +174,7 @@ def restore_master(recovery: Recovery, prepared: Prepared, say: Callable[[str], 
         say(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
 
 
-def runtime_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
+def runtime_steps(wanted: DesiredInstallation, facts: MachineFacts) -> list[steps.Step]:
     """Return the steps that give containerd its saved settings after a `wherry restore`."""
-    found = runtime_settings.put_back(wanted.data_dir)
-    return [_remember(wanted, facts), *found] if found else []
+    found = runtime_settings.restore_settings_steps(wanted.data_dir)
+    return [_save_record_step(wanted, facts), *found] if found else []

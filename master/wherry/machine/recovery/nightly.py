@@ -12,7 +12,9 @@ from wherry.machine.backup.save import check_master, write_backup
 from wherry.machine.recovery.file import ARCHIVE
 
 
-async def archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
+async def send_master_archive(
+    directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]
+) -> None:
     """Write this master's archive, and pass its path to `send`.
 
     Raises:

@@ -24,7 +24,7 @@ from wherry.api.volumes.rehearsal import MARKER
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
 from wherry.machine.datastore.flags import ENDPOINT, FILES
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
     ClusterFile,
@@ -34,10 +34,10 @@ from wherry.machine.masters.cluster_file import (
 from wherry.machine.settings.values import Values, as_list
 from wherry.store.mvcc.entry import NOBODY, Txn, encode_command
 from wherry.store.mvcc.operation import DeleteOp
-from wherry.store.mvcc.snapshot import refounded
-from wherry.store.raft.snapshot import Encoder
+from wherry.store.mvcc.snapshot import new_cluster_snapshot_chunks
+from wherry.store.raft.snapshot import SnapshotEncoder
 from wherry.store.tools import stopped
-from wherry.store.tools.inspection import load
+from wherry.store.tools.inspection import load_snapshot
 
 _ADDONS: Final = ("backup", "ingress", "mesh")
 _DROPPED_FLAGS: Final = (
@@ -71,7 +71,7 @@ _DROPPED_KEYS: Final = (
 )
 
 
-def isolated(saved: Values) -> Values:
+def rehearsal_flags(saved: Values) -> Values:
     """Return the flags of a rehearsal's `wherry up`, from those of the saved master."""
     flags = {flag: value for flag, value in saved.items() if flag not in _DROPPED_FLAGS}
     for flag in (flag for flag in saved if flag.endswith("-arg")):
@@ -86,27 +86,27 @@ def isolated(saved: Values) -> Values:
     return {flag: value for flag, value in flags.items() if value != []}
 
 
-def rewrite(file: Path, address: str) -> None:
+def rewrite_for_rehearsal(file: Path, address: str) -> None:
     """Replace the archive `file` with that of a rehearsal on the machine that has `address`."""
     with open_archive(file) as archive:
         contents, files = archive.contents, dict(archive.files)
-        header, state = load(archive.store, SNAPSHOT)
-        if LOG in archive.store.names():
+        header, state = load_snapshot(archive.store, SNAPSHOT)
+        if LOG in archive.store.file_names():
             header = stopped.replay(state, header.cluster, archive.store, LOG)
     # Each prefix ends with a slash, and "0" is the next character.
     deletions = tuple(DeleteOp(key.encode(), f"{key[:-1]}0".encode()) for key in _DROPPED_KEYS)
     state.apply(encode_command(Txn(NOBODY, (), deletions)))
 
-    async def pieces() -> AsyncIterator[bytes]:
-        encoder = Encoder(header)
+    async def snapshot_chunks() -> AsyncIterator[bytes]:
+        encoder = SnapshotEncoder(header)
         yield encoder.begin()
-        for chunk in refounded(state, next_session=1, bump=0):
+        for chunk in new_cluster_snapshot_chunks(state, next_session=1, bump=0):
             yield encoder.add(chunk)
         yield encoder.end()
 
     cluster = parse_cluster_file(files.get(FILE_NAME, b"")) or ClusterFile(())
     shared = {flag: value for flag, value in cluster.flags.items() if flag not in _DROPPED_FLAGS}
-    files[FILE_NAME] = format_cluster(ClusterFile((Host(contents.name, address),), shared))
+    files[FILE_NAME] = format_cluster(ClusterFile((ClusterHost(contents.name, address),), shared))
     files[MARKER] = b"While this file exists, the add-on backup writes nothing to its location.\n"
-    contents = replace(contents, address=address, flags=isolated(contents.flags))
-    asyncio.run(write_archive(file, contents, files, {SNAPSHOT: pieces()}))
+    contents = replace(contents, address=address, flags=rehearsal_flags(contents.flags))
+    asyncio.run(write_archive(file, contents, files, {SNAPSHOT: snapshot_chunks()}))

@@ -10,7 +10,7 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.api.volumes import backup
 from wherry.client.api import Api
-from wherry.machine.recovery.file import Recovery
+from wherry.machine.recovery.file import RecoveryFile
 
 
 async def cluster_id(api: Api) -> str:
@@ -27,16 +27,23 @@ async def read_secret(api: Api, name: str) -> dict[str, bytes]:
     return {key: b64decode(value) for key, value in secret.get("data", {}).items()}
 
 
-async def write_secrets(api: Api, recovery: Recovery, schedule: Mapping[str, str]) -> None:
+async def write_secrets(api: Api, recovery: RecoveryFile, schedule: Mapping[str, str]) -> None:
     """Write the two backup Secrets with `recovery`'s location, passwords and `schedule`.
 
     Schedule keys that are not given keep their values.
     """
     before = await read_secret(api, backup.VOLUMES_SECRET)
     kept = {key: value for key, value in before.items() if not key.isupper() and key not in FILES}
-    volumes = kept | {key: value.encode() for key, value in schedule.items()} | recovery.volumes
+    volumes = (
+        kept
+        | {key: value.encode() for key, value in schedule.items()}
+        | recovery.volumes_secret_data
+    )
     # The controller begins when it sees the second one.
-    for name, data in ((backup.MASTERS_SECRET, recovery.masters), (backup.VOLUMES_SECRET, volumes)):
+    for name, data in (
+        (backup.MASTERS_SECRET, recovery.masters_secret_data),
+        (backup.VOLUMES_SECRET, volumes),
+    ):
         encoded = {key: b64encode(value).decode() for key, value in data.items()}
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": encoded}
         try:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import orjson
 
-from wherry.addons.backup.catalogue import Run, runs
+from wherry.addons.backup.catalogue import BackupRun, group_into_runs
 from wherry.addons.backup.restic import FILES, Restic, ResticError
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
@@ -27,7 +27,13 @@ from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
-from wherry.machine.recovery.file import PASSWORD, Recovery, access_of, format_recovery, shown
+from wherry.machine.recovery.file import (
+    PASSWORD,
+    RecoveryFile,
+    format_recovery,
+    redact_location,
+    storage_credentials,
+)
 from wherry.machine.recovery.secret import cluster_id, read_secret, write_secrets
 from wherry.process.config_file import read_config
 from wherry.process.files import atomic_write, sync_directory
@@ -36,16 +42,16 @@ _ANSWER_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class BackupSetupResult:
     """Whether backups are verified, and the claims whose backups are not at the location."""
 
     verifies: bool
     unsaved: list[str]
 
 
-async def setup(
+async def set_up_backups(
     api: Api, location: str, file: Path, access: Mapping[str, str], schedule: Mapping[str, str]
-) -> Outcome:
+) -> BackupSetupResult:
     """Set up backups at `location`: restic repositories, the recovery `file` and the Secrets.
 
     Credentials that `access` lacks keep their old values, unless the location is new.
@@ -54,62 +60,69 @@ async def setup(
         ConfigError: `file` is another cluster's or cannot be written, or the location refuses.
     """
     unfinished = file.with_name(f"{file.name}.unfinished")
-    recovery = await _wanted(api, location, access, _earlier(file, unfinished))
+    recovery = await _desired_recovery(
+        api, location, access, _read_existing_recovery_files(file, unfinished)
+    )
     if location.startswith("sftp:") and not {"ssh-key", "known_hosts"} <= recovery.access.keys():
         raise ConfigError("SFTP needs --ssh-key and --known-hosts: pods cannot read your ~/.ssh")
     try:
         atomic_write(unfinished, format_recovery(recovery), mode=0o600)
-        for data in (recovery.masters, recovery.volumes):
-            await _open_or_make(Restic(data))
+        for data in (recovery.masters_secret_data, recovery.volumes_secret_data):
+            await _open_or_init_repository(Restic(data))
         unfinished.replace(file)
         sync_directory(file.parent)
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
     before = await read_secret(api, backup.VOLUMES_SECRET)
     claims = [Decoder(Meta)(raw) for raw in (await api.list(PERSISTENT_VOLUME_CLAIM)).items]
-    found = runs(await Restic(recovery.volumes).snapshots(), SystemClock().now())
-    is_new = not found and before.get("RESTIC_REPOSITORY") != recovery.volumes["RESTIC_REPOSITORY"]
+    found = group_into_runs(
+        await Restic(recovery.volumes_secret_data).list_snapshots(), SystemClock().now()
+    )
+    is_new = (
+        not found
+        and before.get("RESTIC_REPOSITORY") != recovery.volumes_secret_data["RESTIC_REPOSITORY"]
+    )
     verify = before.get("verify", b"true" if is_new else b"").decode(errors="replace").strip()
     if verify := schedule.get("verify", verify):
         schedule = {**schedule, "verify": verify}
     await write_secrets(api, recovery, schedule)
-    if before and not await Restic(recovery.masters).snapshots():
+    if before and not await Restic(recovery.masters_secret_data).list_snapshots():
         with suppress(NotFoundError):
             await api.delete(CONFIG_MAP, backup.STATE, backup.NAMESPACE)
     newest = {run.uid: run for run in found if run.record}
     unsaved = []
     for meta in (claim.metadata for claim in claims):
-        run, is_noted = newest.get(meta.uid), backup.LAST in backup.notes_of(meta)
+        run, is_noted = newest.get(meta.uid), backup.LAST in backup.own_annotations(meta)
         if is_noted != (run is not None):
-            patch = orjson.dumps({"metadata": {"annotations": _notes(run)}})
+            patch = orjson.dumps({"metadata": {"annotations": _backup_annotations(run)}})
             with suppress(NotFoundError):
                 await api.patch(PERSISTENT_VOLUME_CLAIM, meta.name, patch, meta.namespace)
         if is_noted and run is None:
             unsaved.append(meta.key)
-    return Outcome(verify == "true", unsaved)
+    return BackupSetupResult(verify == "true", unsaved)
 
 
-def _notes(run: Run | None) -> dict[str, str | None]:
+def _backup_annotations(run: BackupRun | None) -> dict[str, str | None]:
     """Return the annotations of a claim whose newest backup at the location is `run`."""
     notes: dict[str, str | None] = dict.fromkeys(backup.OF_THE_LOCATION)
     if run is None:
         return notes | {backup.PROBLEM: "the location has changed"}
     return notes | {
         backup.LAST: format_time(run.at),
-        backup.COPY: run.files.tag("copy") if run.files else "dump",
-        backup.FILES: run.tag("files") if run.files else str(len(run.dumps)),
-        backup.BYTES: run.tag("bytes" if run.files else "dump-bytes"),
+        backup.COPY: run.files.tag_value("copy") if run.files else "dump",
+        backup.FILES: run.tag_value("files") if run.files else str(len(run.dumps)),
+        backup.BYTES: run.tag_value("bytes" if run.files else "dump-bytes"),
         backup.PROBLEM: None,
     }
 
 
-def _earlier(*files: Path) -> dict[Path, Recovery]:
-    return {file: read_config(file, Recovery) for file in files if file.exists()}
+def _read_existing_recovery_files(*files: Path) -> dict[Path, RecoveryFile]:
+    return {file: read_config(file, RecoveryFile) for file in files if file.exists()}
 
 
-async def _wanted(
-    api: Api, location: str, access: Mapping[str, str], earlier: Mapping[Path, Recovery]
-) -> Recovery:
+async def _desired_recovery(
+    api: Api, location: str, access: Mapping[str, str], earlier: Mapping[Path, RecoveryFile]
+) -> RecoveryFile:
     cluster = await cluster_id(api)
     masters = await read_secret(api, backup.MASTERS_SECRET)
     volumes = await read_secret(api, backup.VOLUMES_SECRET)
@@ -123,16 +136,16 @@ async def _wanted(
                 "cluster back, run 'wherry install --restore FILE' on an empty machine"
             )
     same = volumes.get("RESTIC_REPOSITORY") == f"{location}/volumes".encode()
-    return Recovery(
+    return RecoveryFile(
         cluster=cluster,
         location=location,
         masters_password=passwords[0] or secrets.token_hex(20),
         volumes_password=passwords[1] or secrets.token_hex(20),
-        access={**(access_of(volumes, FILES) if same else {}), **access},
+        access={**(storage_credentials(volumes, FILES) if same else {}), **access},
     )
 
 
-async def _open_or_make(restic: Restic) -> None:
+async def _open_or_init_repository(restic: Restic) -> None:
     """Initialise the restic repository, or check that the existing one can be opened.
 
     `init` is tried first: it leaves an existing repository alone, and restic 0.14 has a single exit
@@ -142,16 +155,18 @@ async def _open_or_make(restic: Restic) -> None:
         await restic.run("init", deadline_s=_ANSWER_S)
     except ResticError as not_made:
         if "already" not in str(not_made):
-            raise ConfigError(f"cannot use {shown(restic.repository)}: {not_made}") from not_made
+            raise ConfigError(
+                f"cannot use {redact_location(restic.repository)}: {not_made}"
+            ) from not_made
         try:
             await restic.run("cat", "--no-lock", "config", deadline_s=_ANSWER_S)
         except ResticError as error:
             if "ciphertext verification failed" in str(error):  # the password has opened a key
                 raise ConfigError(
-                    f"{shown(restic.repository)} is damaged, or was copied over another repository: "
+                    f"{redact_location(restic.repository)} is damaged, or was copied over another repository: "
                     f"copy the location's two folders into an empty one, and name that ({error})"
                 ) from error
             raise ConfigError(
-                f"{shown(restic.repository)} exists, and this cluster cannot open it: give "
+                f"{redact_location(restic.repository)} exists, and this cluster cannot open it: give "
                 f"each cluster its own location ({error})"
             ) from error

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.addons.backup.views import World, is_ready, users_of
+from wherry.addons.backup.views import BackupClusterView, is_node_ready, pods_by_claim
 from wherry.api import Json, kinds, local_path
 from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
 from wherry.api.kinds import Kind
@@ -26,7 +26,7 @@ from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.machine.recovery.file import Recovery
+from wherry.machine.recovery.file import RecoveryFile
 from wherry.machine.recovery.secret import write_secrets
 from wherry.machine.settings.last_start import last_settings
 
@@ -38,7 +38,7 @@ _decode_task: Final = Decoder(backup.BackupTask)
 
 
 async def restore_volumes(
-    recovery: Recovery,
+    recovery: RecoveryFile,
     directory: Path,
     say: Callable[[str], None],
     *,
@@ -54,10 +54,10 @@ async def restore_volumes(
     here, address = settings.name, settings.address
     async with RestApi(load(directory / "admin.kubeconfig")) as api:
         await write_secrets(api, recovery, {})  # the owner may have moved the location
-        others = [n for n in await _all(api, kinds.NODE) if n["metadata"]["name"] != here]
+        others = [n for n in await _list_objects(api, kinds.NODE) if n["metadata"]["name"] != here]
         trust = ssl.create_default_context(cafile=directory / "pki" / "ca.crt")
         trust.check_hostname = False
-        answers = await asyncio.gather(*(_answers(node, address, trust) for node in others))
+        answers = await asyncio.gather(*(_is_agent_alive(node, address, trust) for node in others))
         spared = set()
         for node, alive in zip(others, answers, strict=True):
             name = node["metadata"]["name"]
@@ -65,7 +65,7 @@ async def restore_volumes(
                 spared.add(name)
                 say(f"node {name} {('answers, and ' if alive else '')}keeps its pods and PVCs")
             else:
-                await _give_up(api, node)
+                await _taint_out_of_service(api, node)
                 back = f"kubectl taint node {name} {OUT_OF_SERVICE}-"
                 say(
                     f"node {name} does not answer: its PVCs are restored here. When it is back: "
@@ -73,14 +73,14 @@ async def restore_volumes(
                 )
         tasks = []
         await _wait_for_node(api, here)
-        world = await _world(api)
+        world = await _read_cluster_state(api)
         for key, claim in world.claims.items():
-            meta, volume = claim.metadata, world.volume(claim)
-            if volume is None or world.node(volume) in spared:
+            meta, volume = claim.metadata, world.bound_volume(claim)
+            if volume is None or world.node_with_files(volume) in spared:
                 continue
             if backup.has_only_dumps(meta) and backup.LAST in meta.annotations:
                 if local_path.owner(volume.metadata.annotations):
-                    await _note(
+                    await _annotate_pvc(
                         api,
                         meta.namespace,
                         meta.name,
@@ -106,9 +106,11 @@ async def restore_volumes(
             else:
                 say(f"PVC {key} has no backup with files")
         say(f"wait for the backups of {len(tasks)} PVCs")
-        restored = [await _succeeds(api, task, say) for task in tasks]
+        restored = [await _await_restore_task(api, task, say) for task in tasks]
         for task in tasks:  # an agent may have asked first, but the owner has asked too
-            await _note(api, task.metadata.namespace, task.spec.claim, backup.REFILLED, None)
+            await _annotate_pvc(
+                api, task.metadata.namespace, task.spec.claim, backup.REFILLED, None
+            )
     if not all(restored):
         raise ConfigError(
             f"the cluster runs, and {restored.count(False)} PVCs are not restored; their pods "
@@ -116,11 +118,11 @@ async def restore_volumes(
         )
 
 
-async def _all(api: Api, kind: Kind) -> list[Json]:
+async def _list_objects(api: Api, kind: Kind) -> list[Json]:
     return [orjson.loads(item) for item in (await api.list(kind)).items]
 
 
-async def _note(api: Api, namespace: str, claim: str, key: str, value: str | None) -> None:
+async def _annotate_pvc(api: Api, namespace: str, claim: str, key: str, value: str | None) -> None:
     patch = orjson.dumps({"metadata": {"annotations": {key: value}}})
     await api.patch(kinds.PERSISTENT_VOLUME_CLAIM, claim, patch, namespace)
 
@@ -129,22 +131,22 @@ async def _wait_for_node(api: Api, name: str) -> None:
     """Wait until this machine's Node is Ready; if it stays otherwise, the tasks say so."""
     for _ in range(_NODE_LOOKS):
         with suppress(NotFoundError, UnavailableError):
-            if is_ready(Decoder(Node)(await api.get(kinds.NODE, name))):
+            if is_node_ready(Decoder(Node)(await api.get(kinds.NODE, name))):
                 return
         await asyncio.sleep(_LOOK_S)
 
 
-async def _world(api: Api) -> World:
-    async def read(kind: Kind, view: Any) -> dict[str, Any]:
+async def _read_cluster_state(api: Api) -> BackupClusterView:
+    async def list_by_key(kind: Kind, view: Any) -> dict[str, Any]:
         return {it.metadata.key: it for it in map(Decoder(view), (await api.list(kind)).items)}
 
-    claims = await read(kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
-    volumes = await read(kinds.PERSISTENT_VOLUME, PersistentVolume)
-    users = users_of((await read(kinds.POD, Pod)).values())
-    return World(claims, volumes, await read(kinds.NODE, Node), users, {})
+    claims = await list_by_key(kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
+    volumes = await list_by_key(kinds.PERSISTENT_VOLUME, PersistentVolume)
+    users = pods_by_claim((await list_by_key(kinds.POD, Pod)).values())
+    return BackupClusterView(claims, volumes, await list_by_key(kinds.NODE, Node), users, {})
 
 
-async def _answers(node: Json, own_address: str, trust: ssl.SSLContext) -> bool:
+async def _is_agent_alive(node: Json, own_address: str, trust: ssl.SSLContext) -> bool:
     """Tell whether a node's agent is alive, by a TLS connection to its kubelet port.
 
     Heartbeats cannot tell, since they would not reach a master at a new address.
@@ -161,7 +163,7 @@ async def _answers(node: Json, own_address: str, trust: ssl.SSLContext) -> bool:
     return False
 
 
-async def _give_up(api: Api, node: Json) -> None:
+async def _taint_out_of_service(api: Api, node: Json) -> None:
     """Taint a lost node `node.kubernetes.io/out-of-service`, which removes and repels pods."""
     taints = [each for each in node["spec"].get("taints", ()) if each["key"] != OUT_OF_SERVICE]
     taints.append({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"})
@@ -170,7 +172,9 @@ async def _give_up(api: Api, node: Json) -> None:
     )
 
 
-async def _succeeds(api: Api, task: backup.BackupTask, say: Callable[[str], None]) -> bool:
+async def _await_restore_task(
+    api: Api, task: backup.BackupTask, say: Callable[[str], None]
+) -> bool:
     meta, said = task.metadata, ""
     claim = f"PVC {meta.namespace}/{task.spec.claim}"
     while not task.ended:

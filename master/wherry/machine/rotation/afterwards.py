@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wherry.machine.remedy import Restart, Service, Stop
-from wherry.machine.rotation.steps import Credential
+from wherry.machine.remedy import MachineService, RestartMachine, StopMachine
+from wherry.machine.rotation.steps import RotatedCredential
 
 _NEW_KUBECONFIGS: Final = (
     "Give each user of 'wherry user list' a new kubeconfig: "
@@ -12,8 +12,11 @@ _NEW_KUBECONFIGS: Final = (
 )
 
 
-def afterwards(
-    credential: Credential, service: Service, behind: Sequence[str], secrets: Mapping[str, bool]
+def format_closing_message(
+    credential: RotatedCredential,
+    service: MachineService,
+    behind: Sequence[str],
+    secrets: Mapping[str, bool],
 ) -> str:
     """Return the closing text of `wherry rotate`: the result, and the manual tasks that remain.
 
@@ -28,10 +31,10 @@ def afterwards(
     tasks: list[str] = []
     result = ""
     match credential:
-        case Credential.TOKEN:
+        case RotatedCredential.TOKEN:
             result = f"Every master refuses the old join token. The new one is in {directory}/join.token."
             tasks.append("After a leak, look for Nodes that are not yours: kubectl get nodes")
-        case Credential.SERVICE_ACCOUNT:
+        case RotatedCredential.SERVICE_ACCOUNT:
             result = "Every master refuses the tokens of the old key."
             tasks.append("Restart pods that read their token only once; they get 401 now.")
             tasks.append("Recreate the tokens of 'kubectl create token' that are still needed.")
@@ -41,8 +44,10 @@ def afterwards(
             if stale := ", ".join(name for name, new in secrets.items() if not new):
                 tasks.append(f"Create these Secrets again, which have no valid token: {stale}")
             if behind:
-                tasks.append(f"On {nodes}, so that the pods get new tokens: {Restart(service)}.")
-        case Credential.CA:
+                tasks.append(
+                    f"On {nodes}, so that the pods get new tokens: {RestartMachine(service)}."
+                )
+        case RotatedCredential.CA:
             result = "Every master refuses the certificates of the old CA."
             tasks += [
                 f"Replace all copies of {directory}/admin.kubeconfig; for kubectl's own file: "
@@ -55,7 +60,7 @@ def afterwards(
             ]
             if behind:
                 tasks.append(
-                    f"On {nodes}, which may still trust the old CA: {Stop(service)}, remove "
+                    f"On {nodes}, which may still trust the old CA: {StopMachine(service)}, remove "
                     "pki/ca.crt, and run 'wherry join' with the new join.token."
                 )
     tasks.append(

@@ -19,20 +19,25 @@ from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, 
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine import remedy
-from wherry.machine.certificates.pairs import PRIVATE, Pairs
+from wherry.machine.certificates.pairs import PRIVATE, KeyPairFiles
 from wherry.machine.directory import service_of
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import parse_token
-from wherry.machine.join.server import Address, RestServer
-from wherry.machine.plan import Machine
-from wherry.machine.rotation.files import RECORD, change_master
+from wherry.machine.join.server import ApiServerAddress, RestClientFactory
+from wherry.machine.plan import MachineConfig
+from wherry.machine.rotation.files import RECORD, apply_step_to_master
 from wherry.machine.rotation.processes import Restart, check_flags, restart_all
-from wherry.machine.rotation.records import Records
-from wherry.machine.rotation.retired import RetiredCopy, held_in
-from wherry.machine.rotation.sealing import create_private_key, recipient_of, unseal
-from wherry.machine.rotation.steps import Credential, Report, State, Step
+from wherry.machine.rotation.records import RotationRecords
+from wherry.machine.rotation.retired import RetiredCredentialsWatcher, held_fingerprints
+from wherry.machine.rotation.sealing import create_private_key, unseal, x25519_public_key
+from wherry.machine.rotation.steps import (
+    MasterReport,
+    RotatedCredential,
+    RotationState,
+    RotationStep,
+)
 from wherry.pki.certificates import issue
-from wherry.pki.request import belongs
+from wherry.pki.request import matches_private_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write
 from wherry.store.kv import DeleteRange, Range, Store, prefix_end
@@ -49,7 +54,7 @@ for the proxies of busy nodes."""
 _PROBE: Final = Subject("wherry:rotation-probe")
 
 
-class _Record(msgspec.Struct, frozen=True):
+class _LocalRotationState(msgspec.Struct, frozen=True):
     """A master's local state during a rotation, in `pki/rotation.json`.
 
     It holds the key that decrypts the new credential, and the old credential, to check at the end
@@ -77,7 +82,7 @@ class MasterRotation:
 
     def __init__(
         self,
-        machine: Machine,
+        machine: MachineConfig,
         store: Store,
         restart: Restart,
         clock: Clock,
@@ -88,12 +93,12 @@ class MasterRotation:
         self._store = store
         self._restart = restart
         self._clock = clock
-        self._pairs = Pairs(machine.pki)
-        self._records = Records(store, self._pairs)
+        self._pairs = KeyPairFiles(machine.pki_directory)
+        self._records = RotationRecords(store, self._pairs)
         self._file = machine.directory / RECORD
         self._changed = ""
         self._restarted: set[str] = set()
-        self.retired = RetiredCopy(machine, store)
+        self.retired = RetiredCredentialsWatcher(machine, store)
         self.problem: str | None = None
 
     async def run(self) -> None:
@@ -101,21 +106,23 @@ class MasterRotation:
         try:
             while True:
                 try:
-                    await self.look()
+                    await self.reconcile_step()
                 except (WherryError, OSError, ValueError) as error:
                     log.debug("rotation: %s", error)  # the store's and the disk's own problem
                 await asyncio.sleep(BUSY_S if self.problem else IDLE_S)
         finally:
             await self._store.close()
 
-    async def look(self) -> None:
+    async def reconcile_step(self) -> None:
         """Perform the current rotation step if it is this master's turn, and report the result."""
-        if not (self.problem or self._file.exists() or await self._records.any_locally()):
+        if not (self.problem or self._file.exists() or await self._records.has_local_state()):
             return
         found = await self._records.read()
         state, name = found.state, self._machine.host.name
         if not found.revision:
-            await self.retired.look()  # before the command ends, which waits for this file
+            await (
+                self.retired.sync_and_compare()
+            )  # before the command ends, which waits for this file
             self._file.unlink(missing_ok=True)
             self.problem = None
             return
@@ -126,33 +133,37 @@ class MasterRotation:
                 f"{self._machine.directory}'"
             )
             return
-        self.problem = state.unfinished(self._machine.directory)
-        before = found.reports.get(name, Report(id=state.id, name=name))
-        if before.done == state.mark or not (state.step is Step.PREPARE or state.turn == name):
+        self.problem = state.unfinished_message(self._machine.directory)
+        before = found.reports.get(name, MasterReport(id=state.id, name=name))
+        if before.done == state.completion_marker or not (
+            state.step is RotationStep.PREPARE or state.turn == name
+        ):
             return
         try:
-            recipient = await self._take(state)
+            recipient = await self._perform_step(state)
         except (WherryError, OSError) as error:
             if str(error) != before.problem:
-                await self._records.report(msgspec.structs.replace(before, problem=str(error)))
+                await self._records.write_report(
+                    msgspec.structs.replace(before, problem=str(error))
+                )
         else:
-            done = Report(
+            done = MasterReport(
                 id=state.id,
                 name=name,
-                done=state.mark,
+                done=state.completion_marker,
                 recipient=recipient,
-                retired=self._gone(state),
+                retired=self._removed_fingerprints(state),
             )
-            await self._records.report(done)
+            await self._records.write_report(done)
 
-    async def _take(self, state: State) -> bytes:
+    async def _perform_step(self, state: RotationState) -> bytes:
         """Change files and restart processes for the current rotation step.
 
         Return the public key to which the new credential is encrypted for this master.
         """
-        record = self._record(state)
-        if state.step is Step.PREPARE:
-            return recipient_of((record or self._prepare(state)).private_key)
+        record = self._read_local_state(state)
+        if state.step is RotationStep.PREPARE:
+            return x25519_public_key((record or self._prepare_local_state(state)).private_key)
         sealed = state.sealed.get(self._machine.host.name, b"")
         secret = unseal(sealed, record.private_key) if record else None
         if record is None or secret is None:
@@ -160,43 +171,43 @@ class MasterRotation:
                 f"it has joined after the rotation began, or lost {self._file}; run 'wherry rotate "
                 f"abort --force --data-dir {self._machine.directory}' there, then rotate again"
             )
-        if self._changed != state.mark:
-            change_master(self._machine.directory, state, secret, self._clock.now())
-            self._changed, self._restarted = state.mark, set()
-        await restart_all(self._machine, state.work.restarts, self._restart_once)
-        if state.step is Step.RETIRE:
-            await self._check_refused(state.credential, record)
-        return recipient_of(record.private_key)
+        if self._changed != state.completion_marker:
+            apply_step_to_master(self._machine.directory, state, secret, self._clock.now())
+            self._changed, self._restarted = state.completion_marker, set()
+        await restart_all(self._machine, state.step_requirements.restarts, self._restart_once)
+        if state.step is RotationStep.RETIRE:
+            await self._verify_old_credential_refused(state.credential, record)
+        return x25519_public_key(record.private_key)
 
-    def _gone(self, state: State) -> dict[str, str]:
+    def _removed_fingerprints(self, state: RotationState) -> dict[str, str]:
         """Return the fingerprints of what this rotation has removed from the files so far."""
-        record, held = self._record(state), held_in(self._machine.directory)
+        record, held = self._read_local_state(state), held_fingerprints(self._machine.directory)
         before = record.held.items() if record else ()
         return {key: name for key, name in before if name == state.credential and key not in held}
 
-    def _record(self, state: State) -> _Record | None:
+    def _read_local_state(self, state: RotationState) -> _LocalRotationState | None:
         with suppress(FileNotFoundError, msgspec.DecodeError):
-            record = msgspec.json.decode(self._file.read_bytes(), type=_Record)
+            record = msgspec.json.decode(self._file.read_bytes(), type=_LocalRotationState)
             return record if record.id == state.id else None
         return None
 
-    def _prepare(self, state: State) -> _Record:
+    def _prepare_local_state(self, state: RotationState) -> _LocalRotationState:
         check_flags(self._machine, state.credential)
         ca = KeyPair(self._pairs.read("ca"), self._pairs.read("ca", "key"))
-        if not belongs(ca.certificate, ca.key):
+        if not matches_private_key(ca.certificate, ca.key):
             raise ConfigError(f"{self._pairs.path('ca', 'key')} is not the key of ca.crt")
         token, old = "", KeyPair(b"", b"")
-        if state.credential is Credential.TOKEN:
+        if state.credential is RotatedCredential.TOKEN:
             token = parse_token(read_text(self._machine.directory / token_files.JOIN)).bearer
-        if state.credential is Credential.CA:
+        if state.credential is RotatedCredential.CA:
             old = issue(ca, _PROBE, now_s=self._clock.now())
-        record = _Record(
+        record = _LocalRotationState(
             state.id,
             create_private_key(),
             token,
             old.certificate,
             old.key,
-            held_in(self._machine.directory),
+            held_fingerprints(self._machine.directory),
         )
         atomic_write(self._file, msgspec.json.encode(record), mode=PRIVATE)
         return record
@@ -207,13 +218,13 @@ class MasterRotation:
             return
         if name == "apiserver":
             with self._resigned():
-                await self._leave()
+                await self._drain_api_server()
                 await self._restart(name)
         else:
             await self._restart(name)
         self._restarted.add(name)
 
-    async def _leave(self) -> None:
+    async def _drain_api_server(self) -> None:
         """Take this API server out of the `kubernetes` Service, and wait for traffic to leave.
 
         It adds itself again when it starts. A lone API server stays in.
@@ -226,39 +237,46 @@ class MasterRotation:
                 await self._store.txn((), [DeleteRange(key)])
                 await asyncio.sleep(_LEAVE_S)
 
-    async def _check_refused(self, credential: Credential, record: _Record) -> None:
+    async def _verify_old_credential_refused(
+        self, credential: RotatedCredential, record: _LocalRotationState
+    ) -> None:
         """Verify that this master's API server now rejects the old credential.
 
         Raises:
             ConfigError: the API server still accepts it.
         """
-        if credential is Credential.SERVICE_ACCOUNT:
-            if len(orjson.loads(await self._get("/openid/v1/jwks"))["keys"]) == 1:
+        if credential is RotatedCredential.SERVICE_ACCOUNT:
+            if len(orjson.loads(await self._get_from_own_server("/openid/v1/jwks"))["keys"]) == 1:
                 return
         else:
             old = StaticCredentials(token=record.old_token)
-            if credential is Credential.CA:
+            if credential is RotatedCredential.CA:
                 old = StaticCredentials(certificate=record.old_certificate, key=record.old_key)
             try:
-                await self._get("/apis", old)
+                await self._get_from_own_server("/apis", old)
             except (UnauthorizedError, UnavailableError):  # TLS refuses without an answer
-                await self._get("/apis")
+                await self._get_from_own_server("/apis")
                 return
-        restart = remedy.Restart(service_of(self._machine.directory))
+        restart = remedy.RestartMachine(service_of(self._machine.directory))
         raise ConfigError(f"its API server still accepts the old credential; {restart}")
 
-    async def _get(self, path: str, credentials: StaticCredentials | None = None) -> bytes:
-        address = Address(self._machine.host.address, self._machine.ports["secure"])
-        return await ask(address, self._pairs, path, credentials)
+    async def _get_from_own_server(
+        self, path: str, credentials: StaticCredentials | None = None
+    ) -> bytes:
+        address = ApiServerAddress(self._machine.host.address, self._machine.ports["secure"])
+        return await get_from_api_server(address, self._pairs, path, credentials)
 
 
-async def ask(
-    address: Address, pairs: Pairs, path: str, credentials: StaticCredentials | None = None
+async def get_from_api_server(
+    address: ApiServerAddress,
+    pairs: KeyPairFiles,
+    path: str,
+    credentials: StaticCredentials | None = None,
 ) -> bytes:
     """GET `path` from the API server at `address`, by default with the admin certificate.
 
-    The errors are those of `RestServer.request`.
+    The errors are those of `RestClientFactory.request`.
     """
     admin = StaticCredentials(certificate=pairs.read("admin"), key=pairs.read("admin", "key"))
     config = ClientConfig(address.url, pairs.read("ca"), credentials or admin)
-    return await RestServer(address).request(config, "GET", path, b"")
+    return await RestClientFactory(address).request(config, "GET", path, b"")

@@ -18,15 +18,15 @@ from wherry.api.objects.node import Node
 from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
-from wherry.machine.certificates.obtain import obtain
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.plan import Machine, agent_identity
-from wherry.machine.rotation.files import change_authorities
+from wherry.machine.certificates.obtain import obtain_certificate
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.plan import MachineConfig, agent_identity
+from wherry.machine.rotation.files import update_ca_bundle
 from wherry.machine.rotation.processes import Restart, check_flags
-from wherry.machine.rotation.sealing import verified
-from wherry.machine.rotation.steps import Credential, State, Step
+from wherry.machine.rotation.sealing import verify_and_decode
+from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by
-from wherry.pki.node import node_pairs
+from wherry.pki.node import node_certificate_subjects
 
 log = logging.getLogger(__name__)
 ORDER: Final = "wherry.io/rotation"
@@ -35,7 +35,7 @@ PROBLEM: Final = "wherry.io/rotation-problem"
 RETRY_S: Final = 5.0
 
 
-async def annotate(api: Api, node: str, annotations: dict[str, str | None]) -> None:
+async def annotate_node(api: Api, node: str, annotations: dict[str, str | None]) -> None:
     """Set annotations of a Node; None removes one."""
     await api.patch(NODE, node, orjson.dumps({"metadata": {"annotations": annotations}}))
 
@@ -50,23 +50,23 @@ class NodeRotation:
         rng: Jitter.
     """
 
-    def __init__(self, machine: Machine, api: GrpcApi, restart: Restart, rng: Random) -> None:
+    def __init__(self, machine: MachineConfig, api: GrpcApi, restart: Restart, rng: Random) -> None:
         self._machine = machine
         self._api = api
         self._restart = restart
         self._rng = rng
-        self._pairs = Pairs(machine.pki)
+        self._pairs = KeyPairFiles(machine.pki_directory)
         self._taken = ""
         self.problem: str | None = None
 
     async def run(self) -> None:
         """Watch this Node's rotation annotation and perform its steps, until cancelled."""
         try:
-            await self._follow(self._api)
+            await self._watch_own_node(self._api)
         finally:
             await self._api.close()
 
-    async def _follow(self, api: Api) -> None:
+    async def _watch_own_node(self, api: Api) -> None:
         name, changed = self._machine.host.name, asyncio.Event()
         own = Informer(api, NODE, Node, fields=f"metadata.name={name}", rng=self._rng)
         own.add_listener(lambda _old, _new: changed.set())
@@ -76,15 +76,15 @@ class NodeRotation:
                 await changed.wait()
                 changed.clear()
                 try:
-                    await self.look(api, own.get(name) or Node())
+                    await self.reconcile_step(api, own.get(name) or Node())
                 except (WherryError, OSError) as error:
                     log.debug("rotation: %s", error)
                     with suppress(WherryError):
-                        await annotate(api, name, {PROBLEM: str(error)})
+                        await annotate_node(api, name, {PROBLEM: str(error)})
                     await asyncio.sleep(RETRY_S)
                     changed.set()
 
-    async def look(self, api: Api, node: Node) -> None:
+    async def reconcile_step(self, api: Api, node: Node) -> None:
         """Perform the rotation step in the Node's annotation if not yet done, and report it.
 
         Raises:
@@ -94,38 +94,49 @@ class NodeRotation:
         if ORDER not in annotations:
             self.problem = None
             return
-        state = verified(annotations[ORDER].encode(), State, self._pairs.read("ca"))
+        state = verify_and_decode(
+            annotations[ORDER].encode(), RotationState, self._pairs.read("ca")
+        )
         if state is None:
             self.problem = None
             raise ConfigError(f"no CA in its ca.crt has signed the annotation {ORDER}")
-        self.problem = state.unfinished()
-        if self._taken != state.mark and annotations.get(DONE) != state.mark:
-            await self._take(api, state)
-            self._taken = state.mark
-        if annotations.get(DONE) != state.mark:
-            await annotate(api, self._machine.host.name, {DONE: state.mark, PROBLEM: None})
+        self.problem = state.unfinished_message()
+        if (
+            self._taken != state.completion_marker
+            and annotations.get(DONE) != state.completion_marker
+        ):
+            await self._perform_step(api, state)
+            self._taken = state.completion_marker
+        if annotations.get(DONE) != state.completion_marker:
+            await annotate_node(
+                api, self._machine.host.name, {DONE: state.completion_marker, PROBLEM: None}
+            )
 
-    async def _take(self, api: Api, state: State) -> None:
-        if state.step is Step.PREPARE:
+    async def _perform_step(self, api: Api, state: RotationState) -> None:
+        if state.step is RotationStep.PREPARE:
             check_flags(self._machine, state.credential)
             return
-        if state.credential is Credential.CA:
-            if state.step is not Step.TRUST:  # at `retire` too: a skipped node may lack them
-                await self._renew(api, state.authority)
-            change_authorities(self._pairs, state)
+        if state.credential is RotatedCredential.CA:
+            if (
+                state.step is not RotationStep.TRUST
+            ):  # at `retire` too: a skipped node may lack them
+                await self._renew_certificates(api, state.authority)
+            update_ca_bundle(self._pairs, state)
         await self._restart("agent")
 
-    async def _renew(self, api: Api, authority: bytes) -> None:
+    async def _renew_certificates(self, api: Api, authority: bytes) -> None:
         """Replace each of the node's certificates that the new CA `authority` did not sign."""
         pairs, host = self._pairs, self._machine.host
-        subjects = node_pairs(host.name, host.address)
+        subjects = node_certificate_subjects(host.name, host.address)
         requester = subjects[agent_identity(host)].user
         for name, subject in subjects.items():
-            pairs.settle(name)
+            pairs.finish_replacement(name)
             if issued_by(pairs.read(name), authority):
                 continue
             key = pairs.next_key(name)
-            certificate = await obtain(api, subject, key, requester=requester, rng=self._rng)
+            certificate = await obtain_certificate(
+                api, subject, key, requester=requester, rng=self._rng
+            )
             if not issued_by(certificate, authority):
                 pairs.path(name, "key.next").unlink(missing_ok=True)  # a new key is a new request
                 raise ConfigError(f"the old CA has signed its request for {subject.user}")

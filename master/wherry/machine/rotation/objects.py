@@ -14,7 +14,7 @@ from wherry.api.kinds import CONFIG_MAP, NAMESPACE, NODE, SECRET, Kind
 from wherry.api.namespace_content import CA_KEY, ROOT_CA
 from wherry.client.api import Api
 from wherry.machine.join.master_files import FIELD
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.rotation.node import DONE, ORDER, PROBLEM
 from wherry.machine.rotation.steps import NodeProgress
 from wherry.pki.certificates import public_key_of
@@ -25,7 +25,7 @@ _ACCOUNT_SECRETS: Final = "type=kubernetes.io/service-account-token"
 _AUTHENTICATION: Final = "extension-apiserver-authentication"
 
 
-async def _each(
+async def _list_paged(
     api: Api, kind: Kind, namespace: str = "", fields: str = ""
 ) -> AsyncIterator[Object]:
     token = ""
@@ -37,10 +37,12 @@ async def _each(
             return
 
 
-async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[NodeProgress]:
+async def list_node_progress(
+    api: Api, masters: Sequence[ClusterHost], agent_port: int
+) -> list[NodeProgress]:
     """Return each Node's rotation progress, except for masters, whose agents rotate with them."""
     found = []
-    async for node in _each(api, NODE):
+    async for node in _list_paged(api, NODE):
         meta, status = node["metadata"], node.get("status", {})
         port = status.get("daemonEndpoints", {}).get("kubeletEndpoint", {}).get("Port")
         addresses = {each["address"] for each in status.get("addresses", ())}
@@ -66,7 +68,9 @@ async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[Node
 async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
     """Delete the bootstrap token Secrets of `wherry token create`, and return their names."""
     deleted = []
-    async for secret in _each(api, SECRET, "kube-system", "type=bootstrap.kubernetes.io/token"):
+    async for secret in _list_paged(
+        api, SECRET, "kube-system", "type=bootstrap.kubernetes.io/token"
+    ):
         meta = secret["metadata"]
         if FIELD in secret.get("data", {}) or not of_masters_only:
             with suppress(NotFoundError):
@@ -75,11 +79,11 @@ async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
     return deleted
 
 
-async def namespaces_without(api: Api, authority: bytes) -> list[str]:
+async def namespaces_without_ca(api: Api, authority: bytes) -> list[str]:
     """Return the namespaces whose `kube-root-ca.crt` ConfigMap still lacks the CA `authority`."""
-    active = _each(api, NAMESPACE, fields="status.phase=Active")
+    active = _list_paged(api, NAMESPACE, fields="status.phase=Active")
     names = {namespace["metadata"]["name"] async for namespace in active}
-    async for found in _each(api, CONFIG_MAP, fields=f"metadata.name={ROOT_CA}"):
+    async for found in _list_paged(api, CONFIG_MAP, fields=f"metadata.name={ROOT_CA}"):
         if authority.decode() in found.get("data", {}).get(CA_KEY, ""):
             names.discard(found["metadata"]["namespace"])
     return sorted(names)
@@ -100,9 +104,9 @@ async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
 
     The controller manager then fills in new ones.
     """
-    async for secret in _each(api, SECRET, fields=_ACCOUNT_SECRETS):
+    async for secret in _list_paged(api, SECRET, fields=_ACCOUNT_SECRETS):
         meta, token = secret["metadata"], secret.get("data", {}).get("token")
-        if token and not _is_signed(token, signing_key):
+        if token and not _is_signed_by(token, signing_key):
             body = {
                 "metadata": {"resourceVersion": meta["resourceVersion"]},
                 "data": {"token": None},
@@ -111,17 +115,17 @@ async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
                 await api.patch(SECRET, meta["name"], orjson.dumps(body), meta["namespace"])
 
 
-async def secret_tokens(api: Api, signing_key: bytes) -> dict[str, bool]:
+async def secret_token_signatures(api: Api, signing_key: bytes) -> dict[str, bool]:
     """Tell by `NAMESPACE/NAME` whether `signing_key` signed each ServiceAccount token Secret."""
     return {
-        f"{secret['metadata']['namespace']}/{secret['metadata']['name']}": _is_signed(
+        f"{secret['metadata']['namespace']}/{secret['metadata']['name']}": _is_signed_by(
             secret.get("data", {}).get("token", ""), signing_key
         )
-        async for secret in _each(api, SECRET, fields=_ACCOUNT_SECRETS)
+        async for secret in _list_paged(api, SECRET, fields=_ACCOUNT_SECRETS)
     }
 
 
-def _is_signed(encoded: str, signing_key: bytes) -> bool:
+def _is_signed_by(encoded: str, signing_key: bytes) -> bool:
     public: Any = public_key_of(signing_key)
     try:
         jwt.api_jws.decode(base64.b64decode(encoded), public, ["ES256"])

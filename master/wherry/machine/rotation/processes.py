@@ -8,55 +8,58 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.directory import service_of
-from wherry.machine.plan import Machine, plan
+from wherry.machine.plan import MachineConfig, plan_processes
 from wherry.machine.remedy import DropFlag
-from wherry.machine.rotation.steps import Credential
+from wherry.machine.rotation.steps import RotatedCredential
 
 Restart = Callable[[str], Awaitable[None]]
 """`Supervisor.restart`."""
 _SERVERS: Final = ("store", "apiserver")
-_FILE_FLAGS: Final[Mapping[Credential, tuple[str, ...]]] = {
-    Credential.TOKEN: ("token-auth-file",),
-    Credential.SERVICE_ACCOUNT: (
+_FILE_FLAGS: Final[Mapping[RotatedCredential, tuple[str, ...]]] = {
+    RotatedCredential.TOKEN: ("token-auth-file",),
+    RotatedCredential.SERVICE_ACCOUNT: (
         "service-account-signing-key-file",
         "service-account-private-key-file",
     ),
-    Credential.CA: (
+    RotatedCredential.CA: (
         *("ca-file", "cert-file", "client-ca-file", "tls-cert-file", "kube-root-ca-file"),
         *("kubelet-client-certificate", "cluster-signing-cert-file"),
     ),
 }
 
 
-def check_flags(machine: Machine, credential: Credential) -> None:
+def check_flags(machine: MachineConfig, credential: RotatedCredential) -> None:
     """Refuse a machine whose processes would go on reading the old credential from another file.
 
     Raises:
         ConfigError: names the flag.
     """
-    for planned in plan(machine):
-        words = [part for word in planned.arguments for part in _split(word)]
+    for planned in plan_processes(machine):
+        words = [part for word in planned.arguments for part in _split_flag(word)]
         given = dict(pairwise(words))  # the last one wins, as in the process
         for flag in _FILE_FLAGS[credential]:
             path = given.get(f"--{flag}")
-            if path and str(Path(path).parent) not in (str(machine.pki), str(machine.directory)):
+            if path and str(Path(path).parent) not in (
+                str(machine.pki_directory),
+                str(machine.directory),
+            ):
                 raise ConfigError(
                     f"its {planned.name} runs with --{flag} {path}, a file that a rotation does "
                     f"not replace; {DropFlag(service_of(machine.directory))}"
                 )
 
 
-def _split(word: str) -> list[str]:
+def _split_flag(word: str) -> list[str]:
     return word.split("=", 1) if word.startswith("--") else [word]
 
 
-async def restart_all(machine: Machine, names: Sequence[str], restart: Restart) -> None:
+async def restart_all(machine: MachineConfig, names: Sequence[str], restart: Restart) -> None:
     """Restart the machine's processes that match `names`: store and API server, then the rest.
 
     Raises:
         ConfigError: one of them keeps failing.
     """
-    chosen = [each for each in plan(machine) if each.name.startswith(tuple(names))]
+    chosen = [each for each in plan_processes(machine) if each.name.startswith(tuple(names))]
     for server in (each for each in chosen if each.name in _SERVERS):
         await restart(server.name)
     clients = [each for each in chosen if each.name not in _SERVERS]

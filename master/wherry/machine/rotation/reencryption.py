@@ -10,20 +10,24 @@ from pathlib import Path
 from random import SystemRandom
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.encryption.config import REGISTRY, Encryption
-from wherry.apiserver.encryption.providers import prefix_of
-from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
-from wherry.apiserver.history.block import DamagedError, is_stale
+from wherry.apiserver.encryption.config import REGISTRY, EncryptionPolicy
+from wherry.apiserver.encryption.providers import encryption_prefix
+from wherry.apiserver.encryption.rewrite import (
+    count_stale_in_file,
+    reencrypt_stale_objects,
+    stale_values,
+)
+from wherry.apiserver.history.block import HistoryCorruptError, needs_reencryption
 from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
-from wherry.apiserver.history.database import DiskError, providers_in
+from wherry.apiserver.history.database import DiskError, read_provider_counts
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import at
+from wherry.machine.plan import join_host_port
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.system.text import read_text
 
 _HISTORY = f"history/{HISTORY_FILE}"
@@ -32,7 +36,7 @@ Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Objects:
+class EncryptionCheckResult:
     """The result of checking the encryption at rest of the objects in a master's store.
 
     Attributes:
@@ -45,8 +49,8 @@ class Objects:
 
 
 async def check_objects(
-    directory: Path, encryption: Encryption, say: Say, *, reencrypt: bool
-) -> Objects:
+    directory: Path, encryption: EncryptionPolicy, say: Say, *, reencrypt: bool
+) -> EncryptionCheckResult:
     """Count the values in a master's running store that are unencrypted or use an old key.
 
     With `reencrypt`, first rewrite the objects, compact the history and replace the store's files.
@@ -64,33 +68,35 @@ async def check_objects(
         raise ConfigError(
             f"cannot use {socket}: run this on a master, with the user and --data-dir of 'wherry up'"
         )
-    store = StoreClient([f"unix://{socket}"], Sockets(), SystemRandom())
+    store = StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
     try:
         member = await store.status()
         if reencrypt:
             await _reencrypt(directory, member.name, store, encryption, say)
-        current = Counter([prefix_of(kv.value) async for kv in stale_values(store, encryption)])
+        current = Counter(
+            [encryption_prefix(kv.value) async for kv in stale_values(store, encryption)]
+        )
     finally:
         await store.close()
-    return Objects(current, [name for name in member.members if name != member.name])
+    return EncryptionCheckResult(current, [name for name in member.members if name != member.name])
 
 
 async def _reencrypt(
-    directory: Path, name: str, store: StoreClient, encryption: Encryption, say: Say
+    directory: Path, name: str, store: StoreClient, encryption: EncryptionPolicy, say: Say
 ) -> None:
     cluster, pki = parse_cluster_file(read_text(directory / FILE_NAME).encode()), directory / "pki"
     own = [master for master in cluster.masters if master.name == name] if cluster else []
     if cluster is None or not own:
         raise ConfigError(f"{directory / FILE_NAME} does not list the master {name}")
     api = GrpcApi(
-        [at(own[0].address, cluster.ports["grpc"])],
+        [join_host_port(own[0].address, cluster.ports["grpc"])],
         ca=pki / "ca.crt",
         cert=pki / "admin.crt",
         key=pki / "admin.key",
         rng=SystemRandom(),
     )
     try:
-        say(f"Objects rewritten: {await rewrite(store, api, encryption)}.")
+        say(f"Objects rewritten: {await reencrypt_stale_objects(store, api, encryption)}.")
     finally:
         await api.close()
     revision = (await store.range(Range(REGISTRY))).revision
@@ -102,7 +108,7 @@ async def _reencrypt(
 
 
 def check_files(
-    directory: Path, snapshots: Path, encryption: Encryption, say: Say, *, delete: bool
+    directory: Path, snapshots: Path, encryption: EncryptionPolicy, say: Say, *, delete: bool
 ) -> Iterator[tuple[str, Counter[bytes]]]:
     """Yield (path, counts) for each file: its unencrypted or old-key values, by their prefix.
 
@@ -116,7 +122,7 @@ def check_files(
     try:
         files = sorted(f for d in stores | saved if d.is_dir() for f in d.iterdir())
         for path in (*files, *archives):
-            counts = _search(path, encryption)
+            counts = _count_stale_values(path, encryption)
             is_snapshot = path in archives or (path.parent in saved and ".snap" in path.suffixes)
             if counts and delete and is_snapshot:
                 path.unlink()
@@ -128,26 +134,26 @@ def check_files(
     for path in sorted(
         [*directory.glob(_HISTORY), *directory.glob(f"before-restore-*/{_HISTORY}")]
     ):
-        yield str(path), _stale_blocks(path, encryption)
+        yield str(path), _count_stale_blocks(path, encryption)
 
 
-def _stale_blocks(path: Path, encryption: Encryption) -> Counter[bytes]:
+def _count_stale_blocks(path: Path, encryption: EncryptionPolicy) -> Counter[bytes]:
     """Count the history database's blocks that still need re-encrypting, by provider.
 
     The API server re-encrypts them when it starts.
     """
     counts = Counter[bytes]()
     try:
-        for resource, provider, count in providers_in(path):
-            if is_stale(encryption, resource, provider):
+        for resource, provider, count in read_provider_counts(path):
+            if needs_reencryption(encryption, resource, provider):
                 counts[provider.encode()] += count
-    except (DiskError, DamagedError) as error:
+    except (DiskError, HistoryCorruptError) as error:
         raise ConfigError(f"cannot check {path}: {error}; it may be deleted") from error
     return counts
 
 
-def _search(path: Path, encryption: Encryption) -> Counter[bytes]:
+def _count_stale_values(path: Path, encryption: EncryptionPolicy) -> Counter[bytes]:
     if path.is_dir() or not path.stat().st_size:
         return Counter()
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
-        return stale_in_file(data, encryption)
+        return count_stale_in_file(data, encryption)

@@ -11,8 +11,8 @@ from typing import Final
 from wherry.api.errors import WherryError
 from wherry.machine.directory import service_of
 from wherry.machine.join.token_files import TOKENS
-from wherry.machine.masters.lists import read_masters, write_changed
-from wherry.machine.plan import Machine
+from wherry.machine.masters.lists import read_masters, write_if_changed
+from wherry.machine.plan import MachineConfig
 from wherry.machine.remedy import RenewCredentials
 from wherry.store import retired
 from wherry.store.kv import Store
@@ -22,12 +22,14 @@ FILE: Final = "pki/retired.json"
 LOOK_S: Final = 10.0
 
 
-def held_in(directory: Path) -> Fingerprints:
+def held_fingerprints(directory: Path) -> Fingerprints:
     """Return the fingerprints of a master's credentials."""
-    return retired.of_files(directory / "pki/ca.crt", directory / "pki/sa.key", directory / TOKENS)
+    return retired.file_fingerprints(
+        directory / "pki/ca.crt", directory / "pki/sa.key", directory / TOKENS
+    )
 
 
-def retired_in(directory: Path) -> Fingerprints:
+def retired_fingerprints(directory: Path) -> Fingerprints:
     """Return the retired credentials as a master last saw them."""
     try:
         return retired.parse((directory / FILE).read_bytes())
@@ -35,10 +37,10 @@ def retired_in(directory: Path) -> Fingerprints:
         return {}
 
 
-class RetiredCopy:
+class RetiredCredentialsWatcher:
     """Keeps `FILE` current; `problem` is set while this master holds a retired credential."""
 
-    def __init__(self, machine: Machine, store: Store) -> None:
+    def __init__(self, machine: MachineConfig, store: Store) -> None:
         self._machine = machine
         self._store = store
         self.problem: str | None = None
@@ -47,15 +49,15 @@ class RetiredCopy:
         """Look every `LOOK_S` seconds, until cancelled."""
         while True:
             with suppress(WherryError, OSError):  # the store's and the disk's own problem
-                await self.look()
+                await self.sync_and_compare()
             await asyncio.sleep(LOOK_S)
 
-    async def look(self) -> None:
+    async def sync_and_compare(self) -> None:
         """Copy the list from this master's store, and compare the files with it."""
         directory = self._machine.directory
         if not (listed := await retired.read(self._store, serializable=True)):
             return
-        if found := retired.among(held_in(directory), listed):
+        if found := retired.find_retired_in_use(held_fingerprints(directory), listed):
             others = len(read_masters(directory).masters) > 1
             source = "a master that is ready" if others else "a newer backup"
             self.problem = (
@@ -63,4 +65,4 @@ class RetiredCopy:
                 "retired, as after going back to an older copy, so its API server does not "
                 f"serve; {RenewCredentials(service_of(directory), source, tuple(found))}"
             )
-        write_changed(directory / FILE, retired.put(listed).value)
+        write_if_changed(directory / FILE, retired.build_put_op(listed).value)

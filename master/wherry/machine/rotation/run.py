@@ -22,40 +22,40 @@ from wherry.api.errors import ConfigError, NotFoundError, WherryError
 from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine import lock
-from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.pairs import KeyPairFiles
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.start import cluster_id
 from wherry.machine.directory import service_of
-from wherry.machine.join.server import Address
-from wherry.machine.layout import Host
+from wherry.machine.join.server import ApiServerAddress
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.masters.stores import stores_of
+from wherry.machine.masters.stores import make_remote_stores
 from wherry.machine.rotation import objects
-from wherry.machine.rotation.afterwards import afterwards
+from wherry.machine.rotation.afterwards import format_closing_message
 from wherry.machine.rotation.files import RECORD, create_credential
-from wherry.machine.rotation.master import ask
-from wherry.machine.rotation.node import DONE, ORDER, PROBLEM, annotate
-from wherry.machine.rotation.records import Found, Records
-from wherry.machine.rotation.sealing import seal, verified
+from wherry.machine.rotation.master import get_from_api_server
+from wherry.machine.rotation.node import DONE, ORDER, PROBLEM, annotate_node
+from wherry.machine.rotation.records import RotationRecords, RotationSnapshot
+from wherry.machine.rotation.sealing import seal, verify_and_decode
 from wherry.machine.rotation.steps import (
     STEPS,
-    Credential,
-    GiveTurn,
+    NextMaster,
     NodeProgress,
-    State,
-    Step,
-    Wait,
+    RotatedCredential,
+    RotationState,
+    RotationStep,
+    RotationWait,
     next_for_masters,
     next_for_nodes,
-    nodes_in_turn,
+    nodes_allowed_to_act,
 )
-from wherry.pki.request import belongs
+from wherry.pki.request import matches_private_key
 from wherry.pki.tls import TlsFiles
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 _RESTART_S: Final = 120.0
 """How long the command waits for the socket of a store that is being restarted."""
@@ -68,7 +68,7 @@ Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class RotationOptions:
     """The flags of `wherry rotate`.
 
     Attributes:
@@ -80,14 +80,14 @@ class Options:
 
     skipped: tuple[str, ...] = ()
     grace_s: float = 0.0
-    until: Step | None = None
+    until: RotationStep | None = None
     timeout_s: float = 0.0
 
 
-class Rotation:
+class RotationCoordinator:
     """Drives a CA, ServiceAccount key or join token rotation, from the master in `directory`.
 
-    `opened` creates it.
+    `open_rotation` creates it.
     """
 
     def __init__(
@@ -99,12 +99,12 @@ class Rotation:
         self._say = say
         self._clock = clock
         self._rng = rng
-        self._pairs = Pairs(directory / "pki")
-        self._records = Records(store, self._pairs)
+        self._pairs = KeyPairFiles(directory / "pki")
+        self._records = RotationRecords(store, self._pairs)
         self._said: set[tuple[str, str]] = set()
         self._graced = ""
 
-    async def run(self, credential: Credential, options: Options) -> None:
+    async def run(self, credential: RotatedCredential, options: RotationOptions) -> None:
         """Begin or continue a rotation, and return when it has finished or reached `until`.
 
         Raises:
@@ -119,9 +119,9 @@ class Rotation:
                 if found.state is None or found.state.id != state.id:
                     break
                 state = found.state
-                wait = await self._pass(found, state, options)
+                wait = await self._advance(found, state, options)
             except (WherryError, OSError) as error:  # this master restarts, too
-                wait = Wait((f"the cluster: {error}",))
+                wait = RotationWait((f"the cluster: {error}",))
             if wait is None:
                 return
             now_s = loop.time()
@@ -129,10 +129,10 @@ class Rotation:
             for reason, began_s in since.items():
                 if options.timeout_s and now_s - began_s >= options.timeout_s:
                     raise ConfigError(
-                        f"still waiting: {reason}\n{state.unfinished(self._directory)}"
+                        f"still waiting: {reason}\n{state.unfinished_message(self._directory)}"
                     )
                 if now_s - began_s >= (_USUAL_S if wait.usual else PATIENCE_S):
-                    self._once(state, f"  waiting: {reason}")
+                    self._print_once(state, f"  waiting: {reason}")
             await asyncio.sleep(LOOK_S)
         raise ConfigError("another command has finished or aborted this rotation")
 
@@ -146,31 +146,31 @@ class Rotation:
         if not found.revision:
             self._say("No rotation is under way.")
             return
-        untouched = found.state is not None and found.state.step is Step.PREPARE
+        untouched = found.state is not None and found.state.step is RotationStep.PREPARE
         if found.state is not None and not (untouched or force):
             raise ConfigError(
                 "machines may have changed their files, so the rotation cannot be aborted without "
-                f"--force; {found.state.unfinished(self._directory)}"
+                f"--force; {found.state.unfinished_message(self._directory)}"
             )
-        await self._release_nodes()
+        await self._clear_node_annotations()
         if not await self._records.delete(found.revision):
             raise ConfigError("the rotation has advanced meanwhile: stop the command that runs it")
         self._say("The rotation is aborted.")
         if not untouched:
             self._say("The old and the new credential may both work now: rotate again.")
-        await self._until_noticed()
+        await self._wait_until_status_clears()
 
-    async def _until_noticed(self) -> None:
+    async def _wait_until_status_clears(self) -> None:
         """Wait until `wherry status` on this master no longer names the rotation."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_NOTICED_S):
-                while (up := lock.holder(self._directory)) and (  # noqa: ASYNC110  # another process
+                while (up := lock.current_holder(self._directory)) and (  # noqa: ASYNC110  # another process
                     "rotation" in up.problems or (self._directory / RECORD).exists()
                 ):
                     await asyncio.sleep(LOOK_S)
 
-    async def _begin(self, credential: Credential, skipped: Sequence[str]) -> State:
-        if unknown := skipped and set(skipped) - {n.name for n in await self._nodes()}:
+    async def _begin(self, credential: RotatedCredential, skipped: Sequence[str]) -> RotationState:
+        if unknown := skipped and set(skipped) - {n.name for n in await self._node_progress()}:
             raise ConfigError(
                 f"--skip-node {min(unknown)}: there is no such Node, or it runs on a master"
             )
@@ -182,143 +182,173 @@ class Rotation:
                     "it on another master, or run 'wherry rotate abort --data-dir "
                     f"{self._directory}'"
                 )
-            state = found.state or State(id=secrets.token_hex(8), credential=credential)
+            state = found.state or RotationState(id=secrets.token_hex(8), credential=credential)
             if state.credential is not credential:
-                raise ConfigError(state.unfinished(self._directory))
+                raise ConfigError(state.unfinished_message(self._directory))
             state = replace(state, skipped=tuple(sorted({*state.skipped, *skipped})))
             if state == found.state or await self._records.write(state, found.revision):
                 if found.state is not None:
                     self._say("Continuing the rotation that is under way.")
                 return state
 
-    async def _pass(self, found: Found, state: State, options: Options) -> Wait | None:
+    async def _advance(
+        self, found: RotationSnapshot, state: RotationState, options: RotationOptions
+    ) -> RotationWait | None:
         """Advance the rotation by one change; return what to wait for, or None when it is done."""
         steps = list(STEPS[state.credential])
         number = steps.index(state.step)
         if options.until is not None and number > steps.index(options.until):
             self._say(f"The rotation is past the step {options.until}: it is at {state.step}.")
             return None
-        self._once(state, f"[{number + 1}/{len(steps)}] {state.step}: {state.work.summary}")
+        self._print_once(
+            state, f"[{number + 1}/{len(steps)}] {state.step}: {state.step_requirements.summary}"
+        )
         masters = await self._masters()
-        if wait := await self._lead_masters(found, state, masters):
+        if wait := await self._advance_masters(found, state, masters):
             return wait
-        if state.work.nodes and (wait := await self._lead_nodes(state)):
+        if state.step_requirements.nodes and (wait := await self._advance_nodes(state)):
             return wait
         if wait := await self._change_objects(state):
             return wait
         return await self._end_step(found, state, masters, options)
 
     async def _end_step(
-        self, found: Found, state: State, masters: Sequence[Host], options: Options
-    ) -> Wait | None:
+        self,
+        found: RotationSnapshot,
+        state: RotationState,
+        masters: Sequence[ClusterHost],
+        options: RotationOptions,
+    ) -> RotationWait | None:
         if state.step is options.until:
             self._say(f"Stopped after {state.step}. To continue, run the command without --until.")
             return None
-        if state.work.grace and options.grace_s and self._graced != state.mark:
+        if (
+            state.step_requirements.grace
+            and options.grace_s
+            and self._graced != state.completion_marker
+        ):
             self._say(f"  pods get {options.grace_s:g} s to read their new files")
             await asyncio.sleep(options.grace_s)
-            self._graced = state.mark
-            return Wait(())  # machines may have joined or failed meanwhile
-        if state.following is None:
+            self._graced = state.completion_marker
+            return RotationWait(())  # machines may have joined or failed meanwhile
+        if state.next_step is None:
             return await self._finish(found, state)
-        following = replace(state, step=state.following, turn="")
-        if state.step is Step.PREPARE:
+        following = replace(state, step=state.next_step, turn="")
+        if state.step is RotationStep.PREPARE:
             new = create_credential(state.credential, self._clock.now())
             sealed = {m.name: seal(new.key, found.reports[m.name].recipient) for m in masters}
             following = replace(following, authority=new.certificate, sealed=sealed)
         await self._records.write(following, found.revision)
-        return Wait(())
+        return RotationWait(())
 
-    async def _lead_masters(
-        self, found: Found, state: State, masters: Sequence[Host]
-    ) -> Wait | None:
+    async def _advance_masters(
+        self, found: RotationSnapshot, state: RotationState, masters: Sequence[ClusterHost]
+    ) -> RotationWait | None:
         names = [master.name for master in masters]
-        done = [n for n in names if n in found.reports and found.reports[n].done == state.mark]
+        done = [
+            n
+            for n in names
+            if n in found.reports and found.reports[n].done == state.completion_marker
+        ]
         for name in done:
-            self._once(state, f"  master {name}: done")
+            self._print_once(state, f"  master {name}: done")
         busy = state.turn in names and state.turn not in done
         ask_all = not busy and len(done) < len(names)
-        down = await self._down(masters) if ask_all else ()
+        down = await self._down_masters(masters) if ask_all else ()
         action = next_for_masters(state, names, found.reports, down)
-        if isinstance(action, GiveTurn):
+        if isinstance(action, NextMaster):
             await self._records.write(replace(state, turn=action.master), found.revision)
-            return Wait(())
+            return RotationWait(())
         return action
 
-    async def _lead_nodes(self, state: State) -> Wait | None:
-        nodes, order, ca = await self._nodes(), state.for_nodes(), self._pairs.read("ca")
-        ordered = {n.name for n in nodes if verified(n.order.encode(), State, ca) == order}
+    async def _advance_nodes(self, state: RotationState) -> RotationWait | None:
+        nodes, order, ca = (
+            await self._node_progress(),
+            state.without_secrets(),
+            self._pairs.read("ca"),
+        )
+        ordered = {
+            n.name for n in nodes if verify_and_decode(n.order.encode(), RotationState, ca) == order
+        }
         for node in nodes:
-            if node.done == state.mark:
-                self._once(state, f"  node {node.name}: done")
-        in_turn = nodes_in_turn(state, nodes, ordered)
+            if node.done == state.completion_marker:
+                self._print_once(state, f"  node {node.name}: done")
+        in_turn = nodes_allowed_to_act(state, nodes, ordered)
         for node in in_turn:
             if node.name not in ordered:
-                signed = self._records.signed(order).decode()
+                signed = self._records.encode_signed(order).decode()
                 with suppress(NotFoundError):
-                    await annotate(self._api, node.name, {ORDER: signed, PROBLEM: None})
+                    await annotate_node(self._api, node.name, {ORDER: signed, PROBLEM: None})
             if node.name in state.skipped:
-                self._once(state, f"  node {node.name}: not waited for")
+                self._print_once(state, f"  node {node.name}: not waited for")
         return next_for_nodes(state, in_turn)
 
-    async def _change_objects(self, state: State) -> Wait | None:
+    async def _change_objects(self, state: RotationState) -> RotationWait | None:
         api, credential, step = self._api, state.credential, state.step
-        if step in (Step.PREPARE, Step.RETIRE):
+        if step in (RotationStep.PREPARE, RotationStep.RETIRE):
             # A master's token holds the old keys, and every token the hash of the old authority.
-            only = credential is Credential.SERVICE_ACCOUNT
+            only = credential is RotatedCredential.SERVICE_ACCOUNT
             for name in await objects.delete_join_tokens(api, of_masters_only=only):
                 self._say(f"  deleted the Secret kube-system/{name}")
-        if (credential, step) == (Credential.SERVICE_ACCOUNT, Step.RENEW):
+        if (credential, step) == (RotatedCredential.SERVICE_ACCOUNT, RotationStep.RENEW):
             await objects.renew_secret_tokens(api, self._pairs.read("sa", "key"))
-        if (credential, step) == (Credential.CA, Step.RETIRE):
+        if (credential, step) == (RotatedCredential.CA, RotationStep.RETIRE):
             await objects.retire_for_aggregated_servers(api, state.authority)
-        if (credential, step) == (Credential.CA, Step.TRUST) and (
-            behind := await objects.namespaces_without(api, state.authority)
+        if (credential, step) == (RotatedCredential.CA, RotationStep.TRUST) and (
+            behind := await objects.namespaces_without_ca(api, state.authority)
         ):
             reason = (
                 f"the ConfigMap {behind[0]}/kube-root-ca.crt lacks the new CA; see the log of "
                 "the controller manager"
             )
-            return Wait((reason,))
+            return RotationWait((reason,))
         return None
 
-    async def _finish(self, found: Found, state: State) -> Wait | None:
+    async def _finish(self, found: RotationSnapshot, state: RotationState) -> RotationWait | None:
         tokens: dict[str, bool] = {}
-        if state.credential is Credential.SERVICE_ACCOUNT:
-            tokens = await objects.secret_tokens(self._api, self._pairs.read("sa", "key"))
-        behind = [n.name for n in await self._nodes() if state.work.nodes and n.done != state.mark]
+        if state.credential is RotatedCredential.SERVICE_ACCOUNT:
+            tokens = await objects.secret_token_signatures(self._api, self._pairs.read("sa", "key"))
+        behind = [
+            n.name
+            for n in await self._node_progress()
+            if state.step_requirements.nodes and n.done != state.completion_marker
+        ]
         if set(behind) - set(state.skipped):
-            return Wait(())  # it has just joined
-        await self._release_nodes()
+            return RotationWait(())  # it has just joined
+        await self._clear_node_annotations()
         if not await self._records.finish(found):
-            return Wait(())
-        self._say(afterwards(state.credential, service_of(self._directory), behind, tokens))
-        await self._until_noticed()
+            return RotationWait(())
+        self._say(
+            format_closing_message(state.credential, service_of(self._directory), behind, tokens)
+        )
+        await self._wait_until_status_clears()
         return None
 
-    async def _release_nodes(self) -> None:
-        for node in await self._nodes():
+    async def _clear_node_annotations(self) -> None:
+        for node in await self._node_progress():
             if node.order or node.done or node.problem:
                 with suppress(NotFoundError):
-                    await annotate(self._api, node.name, dict.fromkeys((ORDER, DONE, PROBLEM)))
+                    await annotate_node(self._api, node.name, dict.fromkeys((ORDER, DONE, PROBLEM)))
 
-    async def _masters(self) -> Sequence[Host]:
+    async def _masters(self) -> Sequence[ClusterHost]:
         if isinstance(self._store, StoreClient):
             return masters_of(await self._store.members())
         return await keys.read_hosts(self._store)
 
-    async def _nodes(self) -> list[NodeProgress]:
+    async def _node_progress(self) -> list[NodeProgress]:
         port = read_masters(self._directory).ports["agent"]
-        return await objects.nodes(self._api, await self._masters(), port)
+        return await objects.list_node_progress(self._api, await self._masters(), port)
 
-    async def _down(self, masters: Sequence[Host]) -> set[str]:
+    async def _down_masters(self, masters: Sequence[ClusterHost]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
-        pairs, tls = self._pairs, TlsFiles.of(self._directory, "apiserver")
+        pairs, tls = self._pairs, TlsFiles.for_identity(self._directory, "apiserver")
         cluster = ClusterFile(tuple(masters), read_masters(self._directory).flags)
 
-        async def is_ready(master: Host) -> bool:
+        async def is_ready(master: ClusterHost) -> bool:
             try:
-                await ask(Address(master.address, cluster.ports["secure"]), pairs, "/readyz")
+                await get_from_api_server(
+                    ApiServerAddress(master.address, cluster.ports["secure"]), pairs, "/readyz"
+                )
             except WherryError:
                 return False
             return True
@@ -326,12 +356,14 @@ class Rotation:
         ready = await asyncio.gather(*map(is_ready, masters))
         well = {m.name for m, is_well in zip(masters, ready, strict=True) if is_well}
         if not cluster.datastore:
-            well &= (await stores_of(self._directory, tls, rng=self._rng).members(cluster))[1]
+            well &= (
+                await make_remote_stores(self._directory, tls, rng=self._rng).members(cluster)
+            )[1]
         return {master.name for master in masters} - well
 
-    def _once(self, state: State, line: str) -> None:
-        if (state.mark, line) not in self._said:
-            self._said.add((state.mark, line))
+    def _print_once(self, state: RotationState, line: str) -> None:
+        if (state.completion_marker, line) not in self._said:
+            self._said.add((state.completion_marker, line))
             self._say(line)
 
 
@@ -339,22 +371,22 @@ async def _wait_for_restart(directory: Path, socket: Path) -> None:
     """Wait while a running master's store has no socket: a rotation restarts that process."""
     with suppress(TimeoutError, OSError):
         async with asyncio.timeout(_RESTART_S):
-            while "store" in (lock.holder(directory) or lock.Holder()).health_ports:
+            while "store" in (lock.current_holder(directory) or lock.LockHolder()).health_ports:
                 if os.access(socket, os.F_OK):
                     return
                 await asyncio.sleep(0.2)
 
 
 @asynccontextmanager
-async def opened(
+async def open_rotation(
     directory: Path, say: Say, *, clock: Clock, rng: Random
-) -> AsyncIterator[Rotation]:
-    """Yield a `Rotation` that is connected to the master that runs in `directory`.
+) -> AsyncIterator[RotationCoordinator]:
+    """Yield a `RotationCoordinator` that is connected to the master that runs in `directory`.
 
     Raises:
         ConfigError: no master runs there, or it lacks the CA key.
     """
-    socket, pairs = directory / "store.sock", Pairs(directory / "pki")
+    socket, pairs = directory / "store.sock", KeyPairFiles(directory / "pki")
     await _wait_for_restart(directory, socket)
     datastore = read_masters(directory).datastore
     if not datastore and not os.access(socket, os.W_OK):
@@ -362,7 +394,7 @@ async def opened(
             f"cannot use {socket}: run this on a master while 'wherry up' runs, with its user and "
             "its --data-dir"
         )
-    if not belongs(pairs.read("ca"), pairs.read("ca", "key")):
+    if not matches_private_key(pairs.read("ca"), pairs.read("ca", "key")):
         raise ConfigError(
             f"{pairs.path('ca', 'key')} is missing or not the key of ca.crt: every master needs it "
             "for a rotation"
@@ -370,7 +402,7 @@ async def opened(
     store: Store = (
         keys.connect(datastore, cluster_id(directory))
         if datastore
-        else StoreClient([f"unix://{socket}"], Sockets(), rng)
+        else StoreClient([f"unix://{socket}"], SocketNetwork(), rng)
     )
     api = GrpcApi(
         [f"file://{directory / 'apiservers'}"],
@@ -380,7 +412,7 @@ async def opened(
         rng=rng,
     )
     try:
-        yield Rotation(directory, store, api, say, clock=clock, rng=rng)
+        yield RotationCoordinator(directory, store, api, say, clock=clock, rng=rng)
     finally:
         await api.close()
         await store.close()

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from wherry.pki.trust import read
+from wherry.pki.trust import parse_certificates
 
 T = TypeVar("T", bound=msgspec.Struct)
 _PURPOSE: Final = b"wherry rotation\0"
@@ -44,11 +44,11 @@ def sign(value: msgspec.Struct, ca_key: bytes) -> bytes:
     return base64.b64encode(key.sign(_PURPOSE + text, ec.ECDSA(SHA256()))) + b" " + text
 
 
-def verified(signed: bytes, type_: type[T], authorities: bytes) -> T | None:
+def verify_and_decode(signed: bytes, type_: type[T], authorities: bytes) -> T | None:
     """Decode the output of `sign` as `type_`; None unless a CA in `authorities` signed it."""
     signature, _, text = signed.partition(b" ")
     with suppress(ValueError, msgspec.DecodeError):
-        for key in (authority.public_key() for authority in read(authorities)):
+        for key in (authority.public_key() for authority in parse_certificates(authorities)):
             if isinstance(key, ec.EllipticCurvePublicKey):
                 with suppress(InvalidSignature):
                     key.verify(base64.b64decode(signature), _PURPOSE + text, ec.ECDSA(SHA256()))
@@ -61,7 +61,7 @@ def create_private_key() -> bytes:
     return X25519PrivateKey.generate().private_bytes_raw()
 
 
-def recipient_of(private_key: bytes) -> bytes:
+def x25519_public_key(private_key: bytes) -> bytes:
     """Return the X25519 public key of `private_key`, to which `seal` can encrypt."""
     return X25519PrivateKey.from_private_bytes(private_key).public_key().public_bytes_raw()
 
@@ -69,7 +69,7 @@ def recipient_of(private_key: bytes) -> bytes:
 def seal(secret: bytes, recipient: bytes) -> bytes:
     """Encrypt `secret` to the X25519 public key `recipient`, with an ephemeral key and AES-GCM."""
     once = create_private_key()
-    sender = recipient_of(once)
+    sender = x25519_public_key(once)
     return sender + _cipher(once, recipient, sender + recipient).encrypt(_NONCE, secret, None)
 
 
@@ -77,7 +77,7 @@ def unseal(sealed: bytes, private_key: bytes) -> bytes | None:
     """Decrypt the output of `seal`; return None if it was not encrypted for `private_key`."""
     sender, rest = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
     try:
-        cipher = _cipher(private_key, sender, sender + recipient_of(private_key))
+        cipher = _cipher(private_key, sender, sender + x25519_public_key(private_key))
         return cipher.decrypt(_NONCE, rest, None)
     except (InvalidTag, ValueError):
         return None

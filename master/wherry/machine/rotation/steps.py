@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 
 
-class Credential(StrEnum):
+class RotatedCredential(StrEnum):
     """The credential that a rotation replaces; the values are `wherry rotate`'s subcommands."""
 
     TOKEN = "token"  # noqa: S105
@@ -31,7 +31,7 @@ class Credential(StrEnum):
     CA = "ca"
 
 
-class Step(StrEnum):
+class RotationStep(StrEnum):
     """The steps of a rotation, in their order."""
 
     PREPARE = "prepare"
@@ -42,11 +42,11 @@ class Step(StrEnum):
 
 
 ADDONS: Final = "addon-"
-"""In `Work.restarts`: the processes of all add-ons."""
+"""In `StepRequirements.restarts`: the processes of all add-ons."""
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class StepRequirements:
     """What one step of a credential rotation requires of the masters and nodes.
 
     Attributes:
@@ -67,32 +67,46 @@ class Work:
 _IF_LONG: Final = "if it persists, see 'wherry status' there"
 _SIGNERS: Final = ("apiserver", "controller-manager")
 _SERVERS: Final = ("store", *_SIGNERS, ADDONS, "agent")
-STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
-    Credential.TOKEN: {
-        Step.PREPARE: Work("every master answers"),
-        Step.RETIRE: Work("the masters accept the new token, and no earlier one", ("apiserver",)),
+STEPS: Final[Mapping[RotatedCredential, Mapping[RotationStep, StepRequirements]]] = {
+    RotatedCredential.TOKEN: {
+        RotationStep.PREPARE: StepRequirements("every master answers"),
+        RotationStep.RETIRE: StepRequirements(
+            "the masters accept the new token, and no earlier one", ("apiserver",)
+        ),
     },
-    Credential.SERVICE_ACCOUNT: {
-        Step.PREPARE: Work("every machine answers", nodes=True),
-        Step.TRUST: Work("the masters accept tokens of both keys", ("apiserver",)),
-        Step.SWITCH: Work("the masters sign with the new key", _SIGNERS),
-        Step.RENEW: Work(
+    RotatedCredential.SERVICE_ACCOUNT: {
+        RotationStep.PREPARE: StepRequirements("every machine answers", nodes=True),
+        RotationStep.TRUST: StepRequirements(
+            "the masters accept tokens of both keys", ("apiserver",)
+        ),
+        RotationStep.SWITCH: StepRequirements("the masters sign with the new key", _SIGNERS),
+        RotationStep.RENEW: StepRequirements(
             "pods and Secrets get new tokens", (ADDONS, "agent"), nodes=True, grace=True
         ),
         # An agent remembers the tokens that it has accepted at port 10250.
-        Step.RETIRE: Work("tokens of the old key are refused", (*_SIGNERS, "agent"), nodes=True),
+        RotationStep.RETIRE: StepRequirements(
+            "tokens of the old key are refused", (*_SIGNERS, "agent"), nodes=True
+        ),
     },
-    Credential.CA: {
-        Step.PREPARE: Work("every machine answers", nodes=True),
-        Step.TRUST: Work("machines and pods trust both CAs", _SERVERS, nodes=True, grace=True),
-        Step.SWITCH: Work("the masters get certificates from the new CA", _SERVERS),
-        Step.RENEW: Work("the nodes get certificates from the new CA", nodes=True),
-        Step.RETIRE: Work("certificates of the old CA are refused", _SERVERS, nodes=True),
+    RotatedCredential.CA: {
+        RotationStep.PREPARE: StepRequirements("every machine answers", nodes=True),
+        RotationStep.TRUST: StepRequirements(
+            "machines and pods trust both CAs", _SERVERS, nodes=True, grace=True
+        ),
+        RotationStep.SWITCH: StepRequirements(
+            "the masters get certificates from the new CA", _SERVERS
+        ),
+        RotationStep.RENEW: StepRequirements(
+            "the nodes get certificates from the new CA", nodes=True
+        ),
+        RotationStep.RETIRE: StepRequirements(
+            "certificates of the old CA are refused", _SERVERS, nodes=True
+        ),
     },
 }
 
 
-class State(msgspec.Struct, frozen=True, kw_only=True):
+class RotationState(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a credential rotation in progress, as it is kept in the store.
 
     Attributes:
@@ -106,36 +120,36 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     id: str
-    credential: Credential
-    step: Step = Step.PREPARE
+    credential: RotatedCredential
+    step: RotationStep = RotationStep.PREPARE
     turn: str = ""
     authority: bytes = b""
     sealed: dict[str, bytes] = {}
     skipped: tuple[str, ...] = ()
 
     @property
-    def work(self) -> Work:
-        """Return the `Work` of the current step: processes to restart, and whether nodes act."""
+    def step_requirements(self) -> StepRequirements:
+        """Return the `StepRequirements` of the current step: processes to restart, and whether nodes act."""
         return STEPS[self.credential][self.step]
 
     @property
-    def mark(self) -> str:
+    def completion_marker(self) -> str:
         """Return `ID/STEP`, which a machine reports once it has completed the current step."""
         return f"{self.id}/{self.step}"
 
     @property
-    def following(self) -> Step | None:
+    def next_step(self) -> RotationStep | None:
         """Return the next step, None after the last."""
         steps = list(STEPS[self.credential])
         return next(iter(steps[steps.index(self.step) + 1 :]), None)
 
-    def for_nodes(self) -> "State":
+    def without_secrets(self) -> "RotationState":
         """Return the copy of the state that is sent to nodes, without the encrypted secrets."""
-        return State(
+        return RotationState(
             id=self.id, credential=self.credential, step=self.step, authority=self.authority
         )
 
-    def unfinished(self, directory: object | None = None) -> str:
+    def unfinished_message(self, directory: object | None = None) -> str:
         """Return the message that a rotation is unfinished, with the command that continues it.
 
         A master passes its data `directory`, which the command then names.
@@ -145,13 +159,13 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         return f"{command} has not finished; if it does not run any more, continue it: {where}"
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True):
+class MasterReport(msgspec.Struct, frozen=True, kw_only=True):
     """A master's report of its progress in a credential rotation.
 
     Attributes:
         id: The rotation.
         name: The master.
-        done: `State.mark` of the last step that it has taken.
+        done: `RotationState.completion_marker` of the last step that it has taken.
         recipient: The public key for which the new credential is to be encrypted.
         problem: Why it cannot take the step under way.
         retired: The fingerprints of the credentials that it no longer has.
@@ -166,7 +180,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class RotationWait:
     """The decision that a rotation must wait; each reason names a machine and the remedy."""
 
     reasons: tuple[str, ...]
@@ -175,15 +189,18 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True)
-class GiveTurn:
+class NextMaster:
     """The decision that `master` is next to perform the current rotation step."""
 
     master: str
 
 
 def next_for_masters(
-    state: State, masters: Sequence[str], reports: Mapping[str, Report], down: Collection[str]
-) -> Wait | GiveTurn | None:
+    state: RotationState,
+    masters: Sequence[str],
+    reports: Mapping[str, MasterReport],
+    down: Collection[str],
+) -> RotationWait | NextMaster | None:
     """Decide whether a rotation step waits, or which master acts next; None if all are done.
 
     Args:
@@ -192,32 +209,36 @@ def next_for_masters(
         reports: By name; those of this rotation.
         down: Masters whose store or API server does not answer.
     """
-    pending = [name for name in masters if name not in reports or reports[name].done != state.mark]
+    pending = [
+        name
+        for name in masters
+        if name not in reports or reports[name].done != state.completion_marker
+    ]
     problems = [
         f"master {name}: {reports[name].problem}"
         for name in pending
         if name in reports and reports[name].problem
     ]
     if problems:
-        return Wait(tuple(problems))
+        return RotationWait(tuple(problems))
     if state.turn in pending:
-        return Wait((f"master {state.turn} is running this step; {_IF_LONG}",), usual=True)
+        return RotationWait((f"master {state.turn} is running this step; {_IF_LONG}",), usual=True)
     if down:  # a restart beside a master that is down may cost the majority
-        return Wait(tuple(_is_down(name) for name in masters if name in down))
+        return RotationWait(tuple(_master_down_message(name) for name in masters if name in down))
     if not pending:
         return None
-    if state.step is Step.PREPARE:
-        return Wait(tuple(_is_silent(name) for name in pending))
-    return GiveTurn(pending[0])
+    if state.step is RotationStep.PREPARE:
+        return RotationWait(tuple(_master_silent_message(name) for name in pending))
+    return NextMaster(pending[0])
 
 
-def _is_down(master: str) -> str:
+def _master_down_message(master: str) -> str:
     return (
         f"master {master} is down or not ready; start it, or remove it (see 'wherry docs masters')"
     )
 
 
-def _is_silent(master: str) -> str:
+def _master_silent_message(master: str) -> str:
     return (
         f"master {master} has not answered; it needs 'wherry up' of a release that has "
         "'wherry rotate', so upgrade it if it is older"
@@ -232,7 +253,7 @@ class NodeProgress:
         name: Of the Node.
         ready: Its condition Ready.
         order: The signed state in its annotation.
-        done: `State.mark` of the last step that it has taken.
+        done: `RotationState.completion_marker` of the last step that it has taken.
         problem: Why it cannot take the step under way.
     """
 
@@ -243,38 +264,42 @@ class NodeProgress:
     problem: str = ""
 
 
-def nodes_in_turn(
-    state: State, nodes: Sequence[NodeProgress], ordered: Collection[str]
+def nodes_allowed_to_act(
+    state: RotationState, nodes: Sequence[NodeProgress], ordered: Collection[str]
 ) -> list[NodeProgress]:
     """Return the nodes that may take the step now; those in `ordered` have been told already.
 
     Only one Ready node takes a step at a time. The others serve no webhook or are not waited for,
     so they get their order at once, and find it when they return.
     """
-    pending = [node for node in nodes if node.done != state.mark]
-    if state.step is Step.PREPARE:
+    pending = [node for node in nodes if node.done != state.completion_marker]
+    if state.step is RotationStep.PREPARE:
         return pending
     queue = [node.name for node in pending if node.ready and node.name not in state.skipped]
     turn = [name for name in queue if name in ordered] or queue[:1]
     return [node for node in pending if node.name in turn or node.name not in queue]
 
 
-def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
-    """Return a `Wait` naming the nodes that have not completed the step; None if all have."""
+def next_for_nodes(state: RotationState, nodes: Sequence[NodeProgress]) -> RotationWait | None:
+    """Return a `RotationWait` naming the nodes that have not completed the step; None if all have."""
     reasons = []
-    pending = [n for n in nodes if n.done != state.mark and n.name not in state.skipped]
+    pending = [
+        n for n in nodes if n.done != state.completion_marker and n.name not in state.skipped
+    ]
     for node in pending:
         skip = f"or continue without it: --skip-node {node.name}"
         if not node.ready:
             reasons.append(f"node {node.name} is not Ready; start it, {skip}")
         elif node.problem:
             reasons.append(f"node {node.name}: {node.problem}; fix that, {skip}")
-        elif state.step is Step.PREPARE:
+        elif state.step is RotationStep.PREPARE:
             reasons.append(
                 f"node {node.name} has not answered; it needs 'wherry up' of a release that has "
                 f"'wherry rotate': start or upgrade it, {skip}"
             )
         else:
             reasons.append(f"node {node.name} is running this step; {_IF_LONG}, {skip}")
-    usual = state.step is not Step.PREPARE and all(n.ready and not n.problem for n in pending)
-    return Wait(tuple(reasons), usual) if reasons else None
+    usual = state.step is not RotationStep.PREPARE and all(
+        n.ready and not n.problem for n in pending
+    )
+    return RotationWait(tuple(reasons), usual) if reasons else None

@@ -9,21 +9,21 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.datastore.flags import ENDPOINT, FILES
-from wherry.machine.directory import installed_directory, own_directory
+from wherry.machine.directory import default_up_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.install.observe import observe_installed
-from wherry.machine.life_cycle import Stage, is_in
-from wherry.machine.settings.flags import absolute, read
-from wherry.machine.settings.installed import of_last_start
+from wherry.machine.life_cycle import Stage, is_in_stage
+from wherry.machine.settings.flags import read_settings_file, with_absolute_paths
+from wherry.machine.settings.installed import settings_from_last_start
 from wherry.machine.settings.last_start import read_last_start
 from wherry.machine.settings.values import (
     AUTO,
     IDENTITY,
     NOT_KEPT,
     Values,
-    combine,
     format_settings,
-    overridden,
+    overlay_flags,
+    overridden_settings,
 )
 from wherry.process.files import atomic_write
 from wherry.system.text import read_text
@@ -31,32 +31,32 @@ from wherry.system.text import read_text
 log = logging.getLogger(__name__)
 
 
-def effective(given: Values, config: Path | None) -> Values:
+def effective_flags(given: Values, config: Path | None) -> Values:
     """Return the flags of a start: `machine.yaml`, then the file `config`, then those `given`.
 
     Raises:
         click.BadParameter: a file cannot be used.
     """
-    above = read(config) if config else {}
+    above = read_settings_file(config) if config else {}
     chosen = above | given
-    file = Path(str(chosen.get("data-dir") or own_directory()), machine_file.FILE_NAME)
+    file = Path(str(chosen.get("data-dir") or default_up_directory()), machine_file.FILE_NAME)
     # An ephemeral cluster ignores the default data directory.
-    below = read_if_there(file) if chosen.get("data-dir") or not chosen.get("ephemeral") else {}
+    below = read_if_present(file) if chosen.get("data-dir") or not chosen.get("ephemeral") else {}
     for flag in sorted(below.keys() & {"data-dir", "ephemeral"}):
         log.warning("%s: %s has no effect in this file", file, flag)
         del below[flag]
-    for lost in overridden({k: v for k, v in below.items() if k not in given}, above):
+    for lost in overridden_settings({k: v for k, v in below.items() if k not in given}, above):
         log.warning("%s: %s has no effect, because %s sets it too", file, lost, config)
-    return absolute(combine(below, above)) | given
+    return with_absolute_paths(overlay_flags(below, above)) | given
 
 
-def read_if_there(path: Path) -> Values:
+def read_if_present(path: Path) -> Values:
     """Read a settings file; one that is missing, or out of this user's reach, has no flags."""
-    return read(path) if os.path.exists(path) else {}  # noqa: PTH110  # never raises
+    return read_settings_file(path) if os.path.exists(path) else {}  # noqa: PTH110  # never raises
 
 
 @dataclass(frozen=True, slots=True)
-class Moved:
+class MergedSettingsFiles:
     """An installation's two files after the flags of `machine.yaml` have moved to `config.yaml`.
 
     Attributes:
@@ -72,7 +72,7 @@ class Moved:
     notes: tuple[str, ...]
 
 
-def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
+def merge_machine_yaml(own: Values, directory: Path, *, newer: bool = False) -> MergedSettingsFiles:
     """Merge `machine.yaml` into the installation's `own` flags, which win unless it is `newer`.
 
     The flags of a restore are always newer: they fit the restored store and keys. Without any of
@@ -82,14 +82,14 @@ def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
         ConfigError: `machine.yaml` has a flag that an installation cannot take.
     """
     file, installed = directory / machine_file.FILE_NAME, observe_installed(directory)
-    found, base = read_if_there(file), own
+    found, base = read_if_present(file), own
     if not own and (start := read_last_start(directory)):
-        base = of_last_start(start.flags, ran_pods=installed.ran_pods)
+        base = settings_from_last_start(start.flags, ran_pods=installed.has_run_pods)
     identity = {flag: value for flag, value in found.items() if flag in IDENTITY}
     moved = {flag: value for flag, value in found.items() if flag not in IDENTITY}
-    if is_in(directory, Stage.RESTORED):
+    if is_in_stage(directory, Stage.RESTORED):
         newer, identity = True, {}
-        moved = of_last_start(found, ran_pods=installed.ran_pods and not own)
+        moved = settings_from_last_start(found, ran_pods=installed.has_run_pods and not own)
         if own and ("role" in own or (installed.record and installed.record.node)):
             moved.pop("role", None)  # the roles are this machine's, as the runtime is
         if own.get("address") == AUTO:
@@ -99,18 +99,18 @@ def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
     below, above, loser, winner = moved, base, file, paths.SETTINGS
     if newer:
         below, above, loser, winner = above, below, winner, loser
-    lost = overridden(below, above) if own else ()
+    lost = overridden_settings(below, above) if own else ()
     notes = tuple(f"drop {each} of {loser}, because {winner} sets it too" for each in lost)
     if newer and moved:  # the file of a restore or a join says which store has the objects
         below = {flag: value for flag, value in below.items() if flag not in (ENDPOINT, *FILES)}
-    flags = combine(below, above)
-    if installed.ran_pods and "containerd" not in installed.data:
+    flags = overlay_flags(below, above)
+    if installed.has_run_pods and "containerd" not in installed.data:
         flags.setdefault("runtime-endpoint", paths.MACHINE_ENDPOINT)  # where its pods are
     if identity == found:
-        return Moved(flags, identity, None, notes)
+        return MergedSettingsFiles(flags, identity, None, notes)
     note = f"move {', '.join(moved) or 'the settings'} from {file} to {paths.SETTINGS}"
     rest = format_settings(identity, read_text(file)) if identity else ""
-    return Moved(flags, identity, rest, (*notes, note))
+    return MergedSettingsFiles(flags, identity, rest, (*notes, note))
 
 
 def settings_file(directory: Path) -> Path:
@@ -121,7 +121,7 @@ def settings_file(directory: Path) -> Path:
     return directory / machine_file.FILE_NAME
 
 
-def adopt(directory: Path) -> tuple[str, ...]:
+def adopt_machine_yaml(directory: Path) -> tuple[str, ...]:
     """Move a new `machine.yaml` into the installation's file, if there is one; return the notes.
 
     `config.yaml` is written first, so that a crash loses no flag.
@@ -129,7 +129,7 @@ def adopt(directory: Path) -> tuple[str, ...]:
     if settings_file(directory) != paths.SETTINGS:
         return ()
     moved, file = (
-        move(read(paths.SETTINGS), directory, newer=True),
+        merge_machine_yaml(read_settings_file(paths.SETTINGS), directory, newer=True),
         directory / machine_file.FILE_NAME,
     )
     if moved.machine_file is not None:
@@ -145,7 +145,7 @@ def set_flags(directory: Path, flags: Mapping[str, str]) -> None:
     """Set some flags in the settings file of the machine in `directory`."""
     file = settings_file(directory)
     try:
-        _write(file, {**read_if_there(file), **flags})
+        _write(file, {**read_if_present(file), **flags})
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
 

@@ -1,4 +1,4 @@
-"""`Settings`, and the conversions between it, command lines and settings files."""
+"""`MachineSettings`, and the conversions between it, command lines and settings files."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -25,17 +25,17 @@ from wherry.store.backup.flags import SnapshotFlags
 _Many = tuple[str, ...]
 
 
-def _image(addon: str, what: str) -> str:
+def _image_flag_help(addon: str, what: str) -> str:
     return f"Image with {what}.  [default: {addons.default_image(addon)}]"
 
 
-def _passed(process: str, example: str) -> Flag:
+def _passthrough_flag(process: str, example: str) -> Flag:
     about = f"A flag of 'wherry {process}', as {example}; repeat for several."
     return Flag(metavar="FLAG=VALUE", help=about)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class MachineSettings:
     """A machine's settings: each field is a flag of `wherry up`, and a key of its files."""
 
     data_dir: Annotated[
@@ -105,7 +105,7 @@ class Settings:
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
         "that add-on, as 'wherry install --disable NAME' does. "
-        f"There are: {', '.join(addons.installed())}.",
+        f"There are: {', '.join(addons.installed_addons())}.",
         Flag(metavar="NAME", parse=addons.parse_names),
     ] = ()
     disable: Annotated[
@@ -115,28 +115,34 @@ class Settings:
         Flag(metavar="NAME", parse=parse_parts),
     ] = ()
     ingress: Annotated[bool, "The same as --enable ingress."] = False
-    ingress_image: Annotated[str, _image("ingress", "HAProxy and bash, for the ingress pods")] = ""
-    mesh_image: Annotated[str, _image("mesh", "Envoy, for the sidecars of new pods")] = ""
-    backup_image: Annotated[str, _image("backup", "restic, jq and busybox, for backups")] = ""
-    logging_image: Annotated[str, _image("logging", "rsyslog, for shipping logs")] = ""
+    ingress_image: Annotated[
+        str, _image_flag_help("ingress", "HAProxy and bash, for the ingress pods")
+    ] = ""
+    mesh_image: Annotated[str, _image_flag_help("mesh", "Envoy, for the sidecars of new pods")] = ""
+    backup_image: Annotated[
+        str, _image_flag_help("backup", "restic, jq and busybox, for backups")
+    ] = ""
+    logging_image: Annotated[str, _image_flag_help("logging", "rsyslog, for shipping logs")] = ""
     pause_image: Annotated[
         str, "The sandbox image of the containerd that 'wherry install' sets up."
     ] = PAUSE_IMAGE
-    store_arg: Annotated[_Many, _passed("store", "log-level=debug")] = ()
+    store_arg: Annotated[_Many, _passthrough_flag("store", "log-level=debug")] = ()
     kube_apiserver_arg: Annotated[
-        _Many, _passed("apiserver", "audit-log-path=/var/log/audit.log")
+        _Many, _passthrough_flag("apiserver", "audit-log-path=/var/log/audit.log")
     ] = ()
     kube_controller_manager_arg: Annotated[
-        _Many, _passed("controller-manager", "csi-driver=NAME=SOCKET")
+        _Many, _passthrough_flag("controller-manager", "csi-driver=NAME=SOCKET")
     ] = ()
-    kube_scheduler_arg: Annotated[_Many, _passed("scheduler", "config=/etc/scheduler.yaml")] = ()
-    kubelet_arg: Annotated[_Many, _passed("agent", "shutdown-grace-period=30s")] = ()
+    kube_scheduler_arg: Annotated[
+        _Many, _passthrough_flag("scheduler", "config=/etc/scheduler.yaml")
+    ] = ()
+    kubelet_arg: Annotated[_Many, _passthrough_flag("agent", "shutdown-grace-period=30s")] = ()
     proxy_mode: Annotated[Literal["iptables", "nftables"], "How this node programs Services."] = (
         "iptables"
     )
-    kube_proxy_arg: Annotated[_Many, _passed("proxy", "nodeport-addresses=primary")] = ()
-    overlay_arg: Annotated[_Many, _passed("overlay", "iface=eth1")] = ()
-    dns_arg: Annotated[_Many, _passed("dns", "upstream=192.168.1.1")] = ()
+    kube_proxy_arg: Annotated[_Many, _passthrough_flag("proxy", "nodeport-addresses=primary")] = ()
+    overlay_arg: Annotated[_Many, _passthrough_flag("overlay", "iface=eth1")] = ()
+    dns_arg: Annotated[_Many, _passthrough_flag("dns", "upstream=192.168.1.1")] = ()
     kubeconfig_context: Annotated[
         str,
         "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
@@ -150,7 +156,7 @@ class Settings:
     ] = None
 
     @property
-    def passed_on(self) -> dict[str, tuple[str, ...]]:
+    def process_args(self) -> dict[str, tuple[str, ...]]:
         """Return the values of the `--*-arg` flags, by the process that gets them."""
         return {
             "store": self.store_arg,
@@ -164,7 +170,7 @@ class Settings:
         }
 
     @property
-    def images(self) -> dict[str, str]:
+    def addon_images(self) -> dict[str, str]:
         """Return the values of the `--*-image` flags, by add-on; "" stands for the default."""
         return {
             "ingress": self.ingress_image,
@@ -174,13 +180,13 @@ class Settings:
         }
 
     @property
-    def enabled(self) -> tuple[str, ...]:
+    def enabled_addons(self) -> tuple[str, ...]:
         """Return the names of `--enable`, and of its older form `--ingress`."""
         return tuple(sorted({*self.enable, *(("ingress",) if self.ingress else ())}))
 
 
 @process_command("up")
-def _parser(process: ProcessOptions, flags: Settings) -> None:
+def _parser(process: ProcessOptions, flags: MachineSettings) -> None:
     """Parse the flags of `wherry up`; it is never run."""
 
 
@@ -189,7 +195,7 @@ _OPTIONS: Final = {
 }
 
 
-def build(values: Values) -> Settings:
+def build_settings(values: Values) -> MachineSettings:
     """Check and convert `values`; a flag that they lack has its default.
 
     Raises:
@@ -200,14 +206,14 @@ def build(values: Values) -> Settings:
     except click.UsageError as error:
         error.ctx = None  # or the message begins with the usage of `wherry up`
         raise
-    return from_parameters(Settings, parameters)
+    return from_parameters(MachineSettings, parameters)
 
 
-def parse(arguments: Sequence[str]) -> Values:
+def parse_up_arguments(arguments: Sequence[str]) -> Values:
     """Return the flags of `wherry up` that a command line gives, with absolute paths.
 
     Raises:
-        click.UsageError: a word is no such flag. Only `build` checks the values.
+        click.UsageError: a word is no such flag. Only `build_settings` checks the values.
     """
     plain: list[click.Parameter] = [
         click.Option(each.opts, multiple=each.multiple, is_flag=each.is_flag or None)
@@ -220,19 +226,19 @@ def parse(arguments: Sequence[str]) -> Values:
         for name, value in context.params.items()
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
     }
-    return absolute(_values(given))
+    return with_absolute_paths(_values_from_parameters(given))
 
 
-def read(path: Path) -> Values:
+def read_settings_file(path: Path) -> Values:
     """Read a settings file.
 
     Raises:
         click.BadParameter: it cannot be read, or holds what is no flag of `wherry up`.
     """
-    return _values(read_flags(_parser, path))
+    return _values_from_parameters(read_flags(_parser, path))
 
 
-def absolute(values: Values) -> Values:
+def with_absolute_paths(values: Values) -> Values:
     """Return `values` with each path made absolute."""
     return {
         flag: str(Path(value).absolute())
@@ -242,16 +248,16 @@ def absolute(values: Values) -> Values:
     }
 
 
-def _values(parameters: dict[str, Any]) -> Values:
+def _values_from_parameters(parameters: dict[str, Any]) -> Values:
     values: Values = {}
     for name, value in parameters.items():
         if name in ("enable", "disable"):  # one name in each item, so that lists can be merged
-            values[name] = [each for item in value for each in _split(item)]
+            values[name] = [each for item in value for each in _split_names(item)]
         else:
             values[name.replace("_", "-")] = list(value) if isinstance(value, tuple) else value
     return values
 
 
-def _split(item: str) -> list[str]:
+def _split_names(item: str) -> list[str]:
     """Split names with commas between them; the empty value, which clears a list, stays."""
     return item.replace(",", " ").split() if item else [""]

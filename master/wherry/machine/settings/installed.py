@@ -4,10 +4,10 @@ from collections.abc import Mapping
 
 from wherry.machine.backup.contents import OUTSIDE
 from wherry.machine.install import paths
-from wherry.machine.settings.values import NOT_KEPT, Values, as_list, merge
+from wherry.machine.settings.values import NOT_KEPT, Values, as_list, merge_given_flags
 
 
-def adopted(flags: Values) -> Values:
+def settings_from_manual_start(flags: Values) -> Values:
     """Convert the flags of a `wherry up` that was started without the installer into settings.
 
     Values in `NOT_KEPT` are dropped, and so is a `--master` that only names this machine.
@@ -18,7 +18,7 @@ def adopted(flags: Values) -> Values:
     return found
 
 
-def of_last_start(flags: Values, *, ran_pods: bool) -> Values:
+def settings_from_last_start(flags: Values, *, ran_pods: bool) -> Values:
     """Convert the flags saved by `wherry up` or `wherry restore` into an installation's settings.
 
     Unless real pods ran here (`ran_pods`), the runtime endpoint and a loopback address are dropped.
@@ -28,10 +28,16 @@ def of_last_start(flags: Values, *, ran_pods: bool) -> Values:
         dropped.append("runtime-endpoint")
         if flags.get("address") == "127.0.0.1":
             dropped.append("address")
-    return {flag: value for flag, value in adopted(flags).items() if flag not in dropped}
+    return {
+        flag: value
+        for flag, value in settings_from_manual_start(flags).items()
+        if flag not in dropped
+    }
 
 
-def complete(flags: Values, *, address: str, joined: Mapping[str, object] | None) -> Values:
+def with_install_defaults(
+    flags: Values, *, address: str, joined: Mapping[str, object] | None
+) -> Values:
     """Return `flags` plus an installation's defaults: CRI, its own containerd, /var/lib/wherry.
 
     Args:
@@ -50,4 +56,4 @@ def complete(flags: Values, *, address: str, joined: Mapping[str, object] | None
     others = [each for each in as_list(found.get("kubelet-arg")) if each not in (certs, restored)]
     if found["runtime-endpoint"] == paths.OWN_ENDPOINT:
         others.insert(0, certs)
-    return merge({**found, "kubelet-arg": others}, {})
+    return merge_given_flags({**found, "kubelet-arg": others}, {})

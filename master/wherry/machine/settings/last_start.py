@@ -13,16 +13,16 @@ import msgspec
 
 from wherry.machine import machine_file
 from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.layout import Host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.lists import read_masters, read_or_empty
-from wherry.machine.settings.flags import Settings, build
+from wherry.machine.settings.flags import MachineSettings, build_settings
 from wherry.machine.settings.values import Values
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
 
 
-def write_last_start(directory: Path, given: Values, host: Host, *, ready: bool) -> None:
+def write_last_start(directory: Path, given: Values, host: ClusterHost, *, ready: bool) -> None:
     """Write the flags of the running `wherry up` to `last-start.json`.
 
     A start that is not ready yet replaces no record: it may lack the flag that names the
@@ -46,7 +46,7 @@ def read_last_start(directory: Path) -> LastStart | None:
         return None
 
 
-def known_start(directory: Path) -> LastStart:
+def last_known_start(directory: Path) -> LastStart:
     """Return the flags of the last `wherry up`, from `last-start.json`.
 
     Without that file, they are taken from `cluster.yaml` and `machine.yaml`.
@@ -58,20 +58,22 @@ def known_start(directory: Path) -> LastStart:
     return LastStart(flags, str(directory), "/")
 
 
-def last_settings(directory: Path) -> Settings:
+def last_settings(directory: Path) -> MachineSettings:
     """Return the settings of the last start; `name` and `address` are "" if they are not known.
 
     A flag that this release would refuse, as one of a later release, has its default.
     """
-    flags: Values = {"address": "", **known_start(directory).flags}
+    flags: Values = {"address": "", **last_known_start(directory).flags}
     with suppress(click.UsageError):
-        return build(flags)
-    return build({flag: value for flag, value in flags.items() if _is_valid({flag: value})})
+        return build_settings(flags)
+    return build_settings(
+        {flag: value for flag, value in flags.items() if _is_valid({flag: value})}
+    )
 
 
 def _is_valid(flags: Values) -> bool:
     try:
-        build(flags)
+        build_settings(flags)
     except click.UsageError:
         return False
     return True

@@ -1,4 +1,4 @@
-"""Derives the `Machine`, from which the processes are planned, from the settings."""
+"""Derives the `MachineConfig`, from which the processes are planned, from the settings."""
 
 import logging
 from ipaddress import IPv4Address
@@ -10,9 +10,9 @@ from wherry.machine.datastore.flags import Datastore
 from wherry.machine.init import parse_host, parse_sans
 from wherry.machine.install import paths
 from wherry.machine.install.texts import PAUSE_IMAGE
-from wherry.machine.plan import PORTS, Machine, ports_from
-from wherry.machine.ranges import Ranges
-from wherry.machine.settings.flags import Settings
+from wherry.machine.plan import PORTS, MachineConfig, ports_from
+from wherry.machine.ranges import ClusterRanges
+from wherry.machine.settings.flags import MachineSettings
 from wherry.machine.settings.values import AUTO
 from wherry.machine.up.api_address import parse_api_address
 from wherry.machine.up.prepare import own_host
@@ -20,7 +20,7 @@ from wherry.machine.up.prepare import own_host
 log = logging.getLogger(__name__)
 
 
-def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
+def machine_of(flags: MachineSettings, directory: Path, address: str) -> MachineConfig:
     """Return the machine that runs in `directory` at the IP `address`.
 
     Raises:
@@ -28,8 +28,8 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
     """
     host = own_host(flags.name, address)
     masters = tuple(map(parse_host, flags.master)) or (host,)
-    ranges = Ranges.parse(flags.cluster_cidr, flags.service_cidr)
-    if flags.enabled and "master" not in flags.role:
+    ranges = ClusterRanges.parse(flags.cluster_cidr, flags.service_cidr)
+    if flags.enabled_addons and "master" not in flags.role:
         flag = "--ingress" if flags.ingress else "--enable"
         raise ConfigError(f"{flag} is a flag of the masters; they start its pods on all nodes")
     if flags.ephemeral and len(masters) > 1:
@@ -42,18 +42,20 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         log.warning(
             "--pause-image has no effect: set sandbox_image in your containerd's config.toml"
         )
-    images = addons.kept_images(directory) | {k: v for k, v in flags.images.items() if v}
+    images = addons.former_images_in_use(directory) | {
+        k: v for k, v in flags.addon_images.items() if v
+    }
     quota, is_hollow = flags.quota_backend_bytes, "node" in flags.role and flags.runtime == "hollow"
     own = {
         "store": (
             *flags.snapshots.arguments(),
             *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
         ),
-        "apiserver": flags.history.arguments(),
-        "agent": flags.hollow.arguments(has_hollow_nodes=is_hollow),
+        "apiserver": flags.history.to_arguments(),
+        "agent": flags.hollow.agent_arguments(has_hollow_nodes=is_hollow),
         "proxy": (f"--proxy-mode={flags.proxy_mode}",),
     }
-    return Machine(
+    return MachineConfig(
         host=host,
         directory=directory,
         ports=dict(PORTS) if flags.ports_from is None else ports_from(flags.ports_from),
@@ -69,7 +71,7 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         signing_duration=flags.cluster_signing_duration,
         arguments={
             process: (*own.get(process, ()), *(f"--{each.lstrip('-')}" for each in given))
-            for process, given in flags.passed_on.items()
+            for process, given in flags.process_args.items()
         },
         datastore=flags.datastore,
         disabled=flags.disable,
@@ -77,11 +79,11 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         sans=parse_sans(flags.tls_san),
         api_address=parse_api_address(flags.api_address),
         extra_addresses=_extra_addresses(flags, address),
-        addons=addons.find(flags.enabled, images),
+        addons=addons.find_addons(flags.enabled_addons, images),
     )
 
 
-def _extra_addresses(flags: Settings, address: str) -> tuple[str, ...]:
+def _extra_addresses(flags: MachineSettings, address: str) -> tuple[str, ...]:
     if flags.extra_bind_address and "master" not in flags.role:
         raise ConfigError("--extra-bind-address is a flag of the masters")
     for text in flags.extra_bind_address:

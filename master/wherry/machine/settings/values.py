@@ -1,6 +1,6 @@
 """Flags of `wherry up` as a settings file has them, and how two sets of them are merged. Pure.
 
-`combine` merges two files. `merge` applies the flags of `wherry install` to the saved ones:
+`overlay_flags` merges two files. `merge_given_flags` applies the flags of `wherry install` to the saved ones:
 
 kept                     given                     result
 enable: [ingress]        --enable dashboard        enable: [ingress, dashboard]
@@ -30,7 +30,7 @@ _REPLACED: Final = ("role", "master", "apiserver")
 _HEAD: Final = "# Flags of 'wherry up'. After a change: sudo wherry install"
 
 
-def merge(kept: Values, given: Values, addons: Collection[str] = ()) -> Values:
+def merge_given_flags(kept: Values, given: Values, addons: Collection[str] = ()) -> Values:
     """Return the saved flags `kept`, updated with the flags `given` to `wherry install`.
 
     Most list flags are extended, a FLAG=VALUE item replaces that of the same FLAG, and an empty
@@ -42,7 +42,7 @@ def merge(kept: Values, given: Values, addons: Collection[str] = ()) -> Values:
     if off := set(as_list(given.get("disable"))).intersection(addons):
         if both := off.intersection(as_list(given.get("enable"))):
             raise ConfigError(f"--enable and --disable both name {min(both)}")
-        kept, given = _without(kept, "enable", off), _without(given, "disable", off)
+        kept, given = _without_names(kept, "enable", off), _without_names(given, "disable", off)
         if "ingress" in off:
             kept.pop("ingress", None)
     merged = dict(kept)
@@ -50,20 +50,23 @@ def merge(kept: Values, given: Values, addons: Collection[str] = ()) -> Values:
         old = kept.get(flag, [])
         if isinstance(value, list):
             stays = [] if "" in value or flag in _REPLACED or not isinstance(old, list) else old
-            named = {_name(each) for each in value}
-            items = [*(each for each in stays if _name(each) not in named), *filter(None, value)]
+            named = {_flag_name(each) for each in value}
+            items = [
+                *(each for each in stays if _flag_name(each) not in named),
+                *filter(None, value),
+            ]
             merged[flag] = old if set(items) == set(stays) and stays else list(dict.fromkeys(items))
         else:
             merged[flag] = value
     return {flag: value for flag, value in merged.items() if value not in ("", [])}
 
 
-def _without(flags: Values, flag: str, names: Collection[str]) -> Values:
+def _without_names(flags: Values, flag: str, names: Collection[str]) -> Values:
     left = [name for name in as_list(flags.get(flag)) if name not in names]
     return {**flags, flag: left} if left else {k: v for k, v in flags.items() if k != flag}
 
 
-def combine(below: Values, above: Values) -> Values:
+def overlay_flags(below: Values, above: Values) -> Values:
     """Merge the flags of two files; `above` wins over `below`.
 
     The lists of `*-arg` flags are merged item by item: a FLAG=VALUE replaces only the same FLAG.
@@ -72,14 +75,14 @@ def combine(below: Values, above: Values) -> Values:
     for flag in below.keys() & above.keys():
         if flag.endswith("-arg"):
             first, second = as_list(below[flag]), as_list(above[flag])
-            named = set(map(_name, second))
-            found[flag] = [*(each for each in first if _name(each) not in named), *second]
+            named = set(map(_flag_name, second))
+            found[flag] = [*(each for each in first if _flag_name(each) not in named), *second]
     return found
 
 
-def overridden(below: Values, above: Values) -> Iterator[str]:
+def overridden_settings(below: Values, above: Values) -> Iterator[str]:
     """Yield "FLAG VALUE" for each setting of `below` that is lost because `above` sets it too."""
-    found = combine(below, above)
+    found = overlay_flags(below, above)
     for flag, value in below.items():
         kept = found[flag]
         if isinstance(value, list):
@@ -88,7 +91,7 @@ def overridden(below: Values, above: Values) -> Iterator[str]:
             yield f"{flag} {value}"
 
 
-def _name(item: str) -> str:
+def _flag_name(item: str) -> str:
     return item.lstrip("-").partition("=")[0]
 
 
@@ -97,9 +100,9 @@ def as_list(value: str | bool | list[str] | None) -> list[str]:  # noqa: FBT001 
     return value if isinstance(value, list) else []
 
 
-def argument(values: Sequence[str], flag: str) -> str:
+def last_argument_value(values: Sequence[str], flag: str) -> str:
     """Return the last value of `flag` in `values`, a list of FLAG=VALUE; "" if there is none."""
-    return next((each.partition("=")[2] for each in values[::-1] if _name(each) == flag), "")
+    return next((each.partition("=")[2] for each in values[::-1] if _flag_name(each) == flag), "")
 
 
 def format_settings(flags: Values, before: str = "") -> str:

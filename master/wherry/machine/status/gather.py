@@ -18,30 +18,37 @@ from wherry.machine import lock, machine_file
 from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.health import ask_etcd
+from wherry.machine.datastore.health import probe_etcd
 from wherry.machine.directory import is_installed, service_of
-from wherry.machine.life_cycle import STAGES, Stage, is_in, stage_of
+from wherry.machine.life_cycle import STAGES, Stage, is_in_stage, stage_of
 from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.plan import at
-from wherry.machine.remedy import Start
-from wherry.machine.settings.files import read_if_there, settings_file
-from wherry.machine.settings.flags import Settings, build
+from wherry.machine.plan import join_host_port
+from wherry.machine.remedy import StartMachine
+from wherry.machine.settings.files import read_if_present, settings_file
+from wherry.machine.settings.flags import MachineSettings, build_settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.settings.values import as_arguments
 from wherry.machine.status.ask import (
-    ask_api_servers,
-    ask_as_node,
-    ask_masters,
-    ask_members,
-    ask_readiness,
-    ask_settings,
+    fetch_settings_comparison,
+    fetch_store_members,
+    probe_api_servers,
+    probe_as_node,
+    probe_masters,
+    probe_readiness,
 )
-from wherry.machine.status.daily_backup import daily_backup
-from wherry.machine.status.etcd import Etcd
-from wherry.machine.status.masters import Endpoint, Master
-from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
-from wherry.machine.status.rotation import ask_rotation
+from wherry.machine.status.daily_backup import daily_backup_state
+from wherry.machine.status.etcd import EtcdStatus
+from wherry.machine.status.masters import EndpointProbe, MasterStatus
+from wherry.machine.status.report import (
+    NO_ANSWER,
+    CertificateStatus,
+    LastExit,
+    ProcessStatus,
+    SavedFile,
+    StatusFacts,
+)
+from wherry.machine.status.rotation import unfinished_rotation_problem
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
@@ -53,38 +60,44 @@ _ASKS: Final = 3
 """How many times a process is probed before it counts as silent; a busy one may miss a probe."""
 
 
-async def gather(directory: Path, now_s: float) -> Facts:
+async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
     """Read the data directory, and ask the processes that run on it and the other masters.
 
     Raises:
         OSError: `directory` is not a data directory, or belongs to another user.
     """
-    holder, settings, stage = lock.holder(directory), last_settings(directory), stage_of(directory)
+    holder, settings, stage = (
+        lock.current_holder(directory),
+        last_settings(directory),
+        stage_of(directory),
+    )
     name, unfinished = (holder and holder.name) or settings.name, not STAGES[stage].usable
     pki, last_exit = directory / "pki", None if holder else _last_exit(directory)
     never_ran = last_exit is not None and not pki.exists()
-    certificates = () if unfinished or never_ran else tuple(_certificates(pki, name, settings))
+    certificates = (
+        () if unfinished or never_ran else tuple(_certificates_in_use(pki, name, settings))
+    )
     cluster = lists.read_masters(directory)
     needed = _NEEDED if cluster.masters and not unfinished else ()
     ports = holder.health_ports if holder else {}
     processes, (masters, cluster_id), api_address, api_servers, etcd = await asyncio.gather(
-        asyncio.gather(*(_process(*each) for each in ports.items())),
-        _masters(directory, name, cluster, running="store" in ports),
-        _api_address(directory, cluster if ports else ClusterFile(())),
-        _api_servers(directory, holder),
-        _etcd(directory, cluster),
+        asyncio.gather(*(_probe_process(*each) for each in ports.items())),
+        _probe_masters(directory, name, cluster, running="store" in ports),
+        _probe_api_address(directory, cluster if ports else ClusterFile(())),
+        _probe_api_servers(directory, holder),
+        _probe_etcd(directory, cluster),
     )
-    rotation = await ask_rotation(directory, cluster, running="apiserver" in ports)
+    rotation = await unfinished_rotation_problem(directory, cluster, running="apiserver" in ports)
     foreign = [one for one in masters if one.cluster_id not in ("", cluster_id)]
     if api_address and foreign:
-        behind = await ask_members(directory, api_address.address)
+        behind = await fetch_store_members(directory, api_address.address)
         if holders := [one for one in foreign if one.name in behind and name not in behind]:
             api_address = replace(api_address, cluster_id=holders[0].cluster_id)
-    metrics = await _metrics(ports["store"]) if "store" in ports else {}
+    metrics = await _fetch_metrics(ports["store"]) if "store" in ports else {}
     stored = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes")
     store, record, backup = directory / "store", directory / LAST_START, read_last_backup(directory)
     disk = os.statvfs(store if store.exists() else directory)
-    return Facts(
+    return StatusFacts(
         directory=str(directory),
         now_s=now_s,
         holder=str(holder or ""),
@@ -101,46 +114,48 @@ async def gather(directory: Path, now_s: float) -> Facts:
         certificates=certificates,
         missing=[file for file in needed if not (pki / file).exists()],
         etcd_certificates=list(_etcd_certificates(cluster.datastore)),
-        bad_settings=_bad_settings(directory),
+        bad_settings=_settings_file_error(directory),
         last_exit=last_exit,
         start_command=_start_command(directory) if last_exit or is_installed(directory) else "",
         name=name,
         cluster_id=cluster_id,
         peer_port=cluster.ports["peer"],
         masters=masters,
-        settings=await ask_settings(directory, masters, cluster_id, cluster.ports["secure"]),
+        settings=await fetch_settings_comparison(
+            directory, masters, cluster_id, cluster.ports["secure"]
+        ),
         api_address=api_address,
         api_servers=api_servers,
         etcd=etcd,
-        backup=Saved(backup.file, backup.saved_at) if backup else None,
-        daily_backup=daily_backup(directory),
+        backup=SavedFile(backup.file, backup.saved_at) if backup else None,
+        daily_backup=daily_backup_state(directory),
         snapshot=None
         if etcd
-        else _snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
+        else _newest_snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
         snapshot_interval_s=0 if etcd else settings.snapshots.snapshot_interval,
     )
 
 
-async def _ask(port: int, path: str) -> tuple[bool, str] | None:
+async def _fetch_with_retries(port: int, path: str) -> tuple[bool, str] | None:
     for _ in range(_ASKS):
         if (answer := await health.fetch(port, path)) is not None:
             return answer
     return None
 
 
-async def _process(name: str, port: int) -> Process:
-    answer = await _ask(port, "/readyz")
+async def _probe_process(name: str, port: int) -> ProcessStatus:
+    answer = await _fetch_with_retries(port, "/readyz")
     if answer is None:
-        return Process(name, NO_ANSWER)
+        return ProcessStatus(name, NO_ANSWER)
     ready, body = answer
-    return Process(
-        name, "" if ready else health.failed_checks(body), await health.problems(port) or {}
+    return ProcessStatus(
+        name, "" if ready else health.failed_checks(body), await health.fetch_problems(port) or {}
     )
 
 
-async def _metrics(port: int) -> Mapping[str, float]:
+async def _fetch_metrics(port: int) -> Mapping[str, float]:
     """Fetch /metrics from the local `port`, and return the values of the samples by name."""
-    _, body = await _ask(port, "/metrics") or (False, "")
+    _, body = await _fetch_with_retries(port, "/metrics") or (False, "")
     found = {}
     for line in body.splitlines():
         name, _, value = line.partition(" ")
@@ -149,7 +164,9 @@ async def _metrics(port: int) -> Mapping[str, float]:
     return found
 
 
-def _certificates(pki: Path, name: str, settings: Settings) -> Iterator[Certificate]:
+def _certificates_in_use(
+    pki: Path, name: str, settings: MachineSettings
+) -> Iterator[CertificateStatus]:
     """Yield the certificates that this machine uses; pki/ may also hold those of other names."""
     for path in sorted(pki.iterdir()):
         kind, _, owner = path.stem.partition("-")
@@ -160,68 +177,70 @@ def _certificates(pki: Path, name: str, settings: Settings) -> Iterator[Certific
         try:
             found = x509.load_pem_x509_certificate(path.read_bytes())
         except ValueError:
-            yield Certificate(path.name, None)
+            yield CertificateStatus(path.name, None)
         else:
             valid = (found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp())
-            yield Certificate(path.name, valid)
+            yield CertificateStatus(path.name, valid)
 
 
-def _etcd_certificates(datastore: Datastore) -> Iterator[Certificate]:
+def _etcd_certificates(datastore: Datastore) -> Iterator[CertificateStatus]:
     for path in filter(None, (datastore.datastore_certfile, datastore.datastore_cafile)):
         with suppress(ConfigError, ValueError):  # the row `etcd` names an unreadable file
-            yield Certificate(str(path), validity(read_text(path).encode()))
+            yield CertificateStatus(str(path), validity(read_text(path).encode()))
 
 
-async def _masters(
+async def _probe_masters(
     directory: Path, name: str, cluster: ClusterFile, *, running: bool
-) -> tuple[list[Master], str]:
+) -> tuple[list[MasterStatus], str]:
     if cluster.datastore:
-        return await ask_api_servers(directory, cluster), ""
+        return await probe_api_servers(directory, cluster), ""
     if running or len(cluster.masters) > 1:
-        return await ask_masters(directory, name, cluster)
-    return [Master(master.name, address=master.address) for master in cluster.masters], ""
+        return await probe_masters(directory, name, cluster)
+    return [MasterStatus(master.name, address=master.address) for master in cluster.masters], ""
 
 
-async def _etcd(directory: Path, cluster: ClusterFile) -> Etcd | None:
-    return await ask_etcd(cluster.datastore, directory) if cluster.datastore else None
+async def _probe_etcd(directory: Path, cluster: ClusterFile) -> EtcdStatus | None:
+    return await probe_etcd(cluster.datastore, directory) if cluster.datastore else None
 
 
-async def _api_address(directory: Path, cluster: ClusterFile) -> Endpoint | None:
+async def _probe_api_address(directory: Path, cluster: ClusterFile) -> EndpointProbe | None:
     if address := cluster.api_address:
-        return await ask_readiness(directory, at(address, cluster.ports["secure"]))
+        return await probe_readiness(directory, join_host_port(address, cluster.ports["secure"]))
     return None
 
 
-async def _api_servers(directory: Path, holder: lock.Holder | None) -> list[Endpoint]:
+async def _probe_api_servers(
+    directory: Path, holder: lock.LockHolder | None
+) -> list[EndpointProbe]:
     """Probe each API server that this node knows; return [] on a master or a stopped machine."""
     if holder is None or tuple(holder.roles) != ("node",):
         return []
-    tls = TlsFiles.of(directory, f"agent-{holder.name}")
+    tls = TlsFiles.for_identity(directory, f"agent-{holder.name}")
     if not tls.cert.exists():
-        tls = TlsFiles.of(directory, "hollow")
+        tls = TlsFiles.for_identity(directory, "hollow")
     addresses = parse_endpoints((directory / "apiservers").read_text(errors="replace"))
-    return await asyncio.gather(*(ask_as_node(tls, holder.name, one) for one in addresses))
+    return await asyncio.gather(*(probe_as_node(tls, holder.name, one) for one in addresses))
 
 
-def _bad_settings(directory: Path) -> str:
+def _settings_file_error(directory: Path) -> str:
     """Return why `wherry up` would refuse a settings file; it ends too early to record that."""
     for file in dict.fromkeys((settings_file(directory), directory / machine_file.FILE_NAME)):
         try:
-            values = read_if_there(file)
+            values = read_if_present(file)
         except click.UsageError as error:
             return error.message
         try:
-            build(values)
+            build_settings(values)
         except click.UsageError as error:
             return f"{file}: {error.format_message()}"
     return ""
 
 
-def _last_exit(directory: Path) -> Exit | None:
+def _last_exit(directory: Path) -> LastExit | None:
     last = lock.last_holder(directory)
     if last.command != "wherry up" or last.ended == "unknown":
         return None
-    return Exit(last.ended, last.ended_at_s, last.message) if last.ended else Exit("killed")
+    return LastExit(last.ended, last.ended_at_s, last.message) if last.ended else LastExit("killed")
 
 
 def _start_command(directory: Path) -> str:
@@ -230,9 +249,9 @@ def _start_command(directory: Path) -> str:
     Without an installed service, this is `wherry up` with the flags of the last start that became
     ready, or else of the first start.
     """
-    if (service := service_of(directory)).installed:
-        restored = is_in(directory, Stage.RESTORED)
-        return str(Start(service)) if restored else service.command("start")
+    if (service := service_of(directory)).is_installed:
+        restored = is_in_stage(directory, Stage.RESTORED)
+        return str(StartMachine(service)) if restored else service.command("start")
     start = read_last_start(directory)
     if start is None:
         return ""
@@ -240,9 +259,9 @@ def _start_command(directory: Path) -> str:
     return shlex.join(["wherry", "up", f"--data-dir={directory}", *as_arguments(flags)])
 
 
-def _snapshot(directory: Path, name: str) -> Saved | None:
+def _newest_snapshot(directory: Path, name: str) -> SavedFile | None:
     """Return this master's newest scheduled snapshot."""
     found = (parse_name(path.name) for path in directory.glob("*.snap"))
     own = [one for one in found if one is not None and name in ("", one.member)]
     newest = max(own, key=lambda one: one.at_s, default=None)
-    return Saved(str(directory / format_name(newest)), newest.at_s) if newest else None
+    return SavedFile(str(directory / format_name(newest)), newest.at_s) if newest else None

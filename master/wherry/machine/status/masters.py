@@ -9,15 +9,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.machine.remedy import Manager, RenewCredentials, Service
-from wherry.machine.shared.compare import Difference
-from wherry.machine.status.rows import Level, Row
+from wherry.machine.remedy import MachineService, RenewCredentials, StartedBy
+from wherry.machine.shared.compare import SettingDifference
+from wherry.machine.status.rows import Severity, StatusRow
 
 _OTHER_CLUSTER: Final = "see 'wherry docs emergencies#a-master-runs-another-cluster'"
 
 
 @dataclass(frozen=True, slots=True)
-class Master:
+class MasterStatus:
     """The observed state of one master: its store member and its API server.
 
     Attributes:
@@ -51,7 +51,7 @@ class Master:
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class EndpointProbe:
     """The result of probing an API server's address; `failure` is "" if the request succeeded."""
 
     address: str
@@ -62,72 +62,72 @@ class Endpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class SettingsComparison:
     """The masters' recorded settings, compared; `failure` says why they could not be read."""
 
-    differences: Sequence[Difference] = ()
+    differences: Sequence[SettingDifference] = ()
     versions: Mapping[str, str] = field(default_factory=dict)
     failure: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Viewpoint:
+class LocalMaster:
     """The master on which `wherry status` runs, and from which the other masters were probed."""
 
     directory: str
     name: str = ""
     cluster_id: str = ""
     peer_port: int = 2380
-    manager: Manager = Manager.OWNER
+    manager: StartedBy = StartedBy.OWNER
 
 
-def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+def master_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[StatusRow]:
     """Yield the rows about the members of the store and their API servers."""
     if all(one.answers is None for one in masters):
-        yield from _compare_on_etcd(masters, here)
+        yield from _master_rows_on_etcd(masters, here)
         return
     if moved := next((one for one in masters if one.uses_etcd), None):
         text = (
             f"{moved.name} runs another cluster, on etcd. If this master is a copy from before 'wherry "
             f"datastore move', do not recover its store: stop it, and join it again ({_OTHER_CLUSTER})"
         )
-        yield Row("cluster id", Level.CRITICAL, text)
+        yield StatusRow("cluster id", Severity.CRITICAL, text)
         return
     foreign = [one for one in masters if one.is_foreign(here.cluster_id)]
     up = [one for one in masters if one.answers and one not in foreign]
     voters = [one for one in masters if not one.learner]
     voting = [one for one in voters if one in up]
     majority = len(voting) > len(voters) // 2
-    rows = [*_voters(voters, voting, foreign, here), *_learners(masters, here)]
+    rows = [*_voter_rows(voters, voting, foreign, here), *_learner_rows(masters, here)]
     if here.name and all(one.name != here.name for one in masters):
         names = ", ".join(one.name for one in masters)
         text = (
             f"{here.name} is not a member of the store, whose members are {names}: see the other "
             "lines"
         )
-        rows.append(Row("members", Level.CRITICAL, text))
+        rows.append(StatusRow("members", Severity.CRITICAL, text))
     if majority:
-        rows += _replication(voting, len(voters), here)
-    yield from rows or [Row("members", Level.OK, _well(masters, here))]
+        rows += _replication_rows(voting, len(voters), here)
+    yield from rows or [StatusRow("members", Severity.OK, _healthy_message(masters, here))]
     outvoted = [one for one in voters if one.other_authority]
     if 2 * len(outvoted) >= len(voters) > 1:
         foreign = [one for one in foreign if one not in outvoted]
-        yield Row("cluster id", Level.CRITICAL, _other_authority(outvoted, here))
+        yield StatusRow("cluster id", Severity.CRITICAL, _other_ca_message(outvoted, here))
     for one in foreign:
         differs = (
             "its certificate is from another CA"
             if one.other_authority
             else f"its cluster id is {one.cluster_id} and not {here.cluster_id}"
         )
-        text = _runs_another_cluster(one, differs)
+        text = _other_cluster_message(one, differs)
         if one.member_id and majority:
-            text += f", or run {_remove(one, here)}"
-        yield Row("cluster id", Level.CRITICAL, text)
+            text += f", or run {_member_remove_command(one, here)}"
+        yield StatusRow("cluster id", Severity.CRITICAL, text)
     if majority:
-        yield from _api_servers([one for one in up if not one.learner], here)
+        yield from _api_server_rows([one for one in up if not one.learner], here)
 
 
-def _compare_on_etcd(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+def _master_rows_on_etcd(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[StatusRow]:
     others = [one for one in masters if one.name != here.name]
     foreign = [one for one in others if one.other_authority or one.uses_etcd is False]
     for one in foreign:
@@ -136,21 +136,21 @@ def _compare_on_etcd(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row
             if one.other_authority
             else "it serves from a store of its own, and not from etcd"
         )
-        yield Row("cluster id", Level.CRITICAL, _runs_another_cluster(one, differs))
-    yield from _api_servers([one for one in masters if one not in foreign], here)
+        yield StatusRow("cluster id", Severity.CRITICAL, _other_cluster_message(one, differs))
+    yield from _api_server_rows([one for one in masters if one not in foreign], here)
 
 
-def _runs_another_cluster(one: Master, differs: str) -> str:
+def _other_cluster_message(one: MasterStatus, differs: str) -> str:
     return (
         f"{one.name} ({one.address}) runs another cluster: {differs}; decide which cluster to keep "
         f"({_OTHER_CLUSTER}); for this one, stop {one.name} and join it again"
     )
 
 
-def _other_authority(others: Sequence[Master], here: Viewpoint) -> str:
+def _other_ca_message(others: Sequence[MasterStatus], here: LocalMaster) -> str:
     """Word the case in which this master may be the one that is wrong: it has no majority."""
     names = ", ".join(one.name for one in others)
-    renew = RenewCredentials(Service(here.manager, here.directory), others[0].name)
+    renew = RenewCredentials(MachineService(here.manager, here.directory), others[0].name)
     return (
         f"the certificate of {names} is from another CA. If this master is a copy from before "
         f"a 'wherry rotate ca', {renew}; if not, see 'wherry docs "
@@ -158,19 +158,22 @@ def _other_authority(others: Sequence[Master], here: Viewpoint) -> str:
     )
 
 
-def _well(masters: Sequence[Master], here: Viewpoint) -> str:
+def _healthy_message(masters: Sequence[MasterStatus], here: LocalMaster) -> str:
     names = ", ".join(f"{m.name} (leader)" if m.leader == m.name else m.name for m in masters)
     return f"{names}; cluster id {here.cluster_id}" if here.cluster_id else names
 
 
-def _remove(master: Master, here: Viewpoint) -> str:
+def _member_remove_command(master: MasterStatus, here: LocalMaster) -> str:
     socket = shlex.quote(f"{here.directory}/store.sock")
     return f"'wherry store member remove {master.member_id} --socket {socket}'"
 
 
-def _voters(
-    voters: Sequence[Master], voting: Sequence[Master], foreign: Sequence[Master], here: Viewpoint
-) -> Iterator[Row]:
+def _voter_rows(
+    voters: Sequence[MasterStatus],
+    voting: Sequence[MasterStatus],
+    foreign: Sequence[MasterStatus],
+    here: LocalMaster,
+) -> Iterator[StatusRow]:
     missing = [one for one in voters if one not in voting]
     silent = [one for one in missing if one not in foreign and one.name != here.name]
     count = f"{len(voting)} of {len(voters)} voters answer"
@@ -182,22 +185,26 @@ def _voters(
             f"no quorum: {count}: {helps}; if they are lost for good, see 'wherry docs "
             "emergencies#the-majority-is-lost'"
         )
-        yield Row("members", Level.CRITICAL, text)
+        yield StatusRow("members", Severity.CRITICAL, text)
     elif silent:
         text = f"{count}: {ask}, or check the network"
-        if silent[0].member_id and _leads(voting) and any(one.name == here.name for one in voting):
-            text += f"; if {silent[0].name} is lost for good, run {_remove(silent[0], here)}"
-        yield Row("members", Level.WARNING, text)
+        if (
+            silent[0].member_id
+            and _has_leader(voting)
+            and any(one.name == here.name for one in voting)
+        ):
+            text += f"; if {silent[0].name} is lost for good, run {_member_remove_command(silent[0], here)}"
+        yield StatusRow("members", Severity.WARNING, text)
     elif missing:
-        yield Row("members", Level.WARNING, f"{count}: see the other lines")
+        yield StatusRow("members", Severity.WARNING, f"{count}: see the other lines")
 
 
-def _leads(voting: Sequence[Master]) -> bool:
+def _has_leader(voting: Sequence[MasterStatus]) -> bool:
     # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
     return any(one.leader in (one.name, None) for one in voting)
 
 
-def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+def _learner_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[StatusRow]:
     for one in masters:
         if one.learner and one.answers:
             text = (
@@ -205,29 +212,31 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
                 "once it has caught up and its processes are ready; if this persists, run "
                 f"'wherry status' on {one.name}"
             )
-            yield Row("members", Level.WARNING, text)
+            yield StatusRow("members", Severity.WARNING, text)
         elif one.learner:
             text = (
                 f"{one.name} ({one.address}) is a learner and does not answer, so no other master "
-                f"can join: start it, or run {_remove(one, here)}"
+                f"can join: start it, or run {_member_remove_command(one, here)}"
             )
-            yield Row("members", Level.WARNING, text)
+            yield StatusRow("members", Severity.WARNING, text)
 
 
-def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iterator[Row]:
+def _replication_rows(
+    voting: Sequence[MasterStatus], voters: int, here: LocalMaster
+) -> Iterator[StatusRow]:
     """Yield status rows about voting store members that answer, but lag or have no leader."""
     port = f"open TCP port {here.peer_port} between the masters"
-    if not _leads(voting) and all(one.api_server for one in voting):
+    if not _has_leader(voting) and all(one.api_server for one in voting):
         text = f"{len(voting)} of {voters} voters answer, and have no leader: {port}"
         if len(voting) < voters:
             text += (
                 "; but a store that was just made or restored elects only once all its members have "
                 "started: start the others, or restore it again with an --initial-cluster without them"
             )
-        yield Row("members", Level.CRITICAL, text)
+        yield StatusRow("members", Severity.CRITICAL, text)
         return
     stuck = [one for one in voting if one.lag or one.leader == ""]
-    level = Level.WARNING if len(voting) - len(stuck) > voters // 2 else Level.CRITICAL
+    level = Severity.WARNING if len(voting) - len(stuck) > voters // 2 else Severity.CRITICAL
     for one in stuck:
         facts = ["has no leader"] if one.leader == "" else []
         facts += [f"is {one.lag} entries behind"] if one.lag else []
@@ -235,40 +244,42 @@ def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iter
             f"{one.name} {' and '.join(facts)}, so it cannot take over from another master: "
             f"{port}; if it is open, run 'wherry status' on {one.name}"
         )
-        yield Row("lag", level, text)
+        yield StatusRow("lag", level, text)
 
 
-def _api_servers(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+def _api_server_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[StatusRow]:
     asked = [one for one in masters if one.api_server is not None]
     failing = [one for one in asked if one.api_server]
-    level = Level.CRITICAL if failing == asked else Level.WARNING
+    level = Severity.CRITICAL if failing == asked else Severity.WARNING
     for one in failing:
         helps = (
             f"see {here.directory}/logs/apiserver.log"
             if one.name == here.name
             else f"run 'wherry status' on {one.name}, or check the network"
         )
-        yield Row("API servers", level, f"not ready on {one.name}: {one.api_server}; {helps}")
+        yield StatusRow("API servers", level, f"not ready on {one.name}: {one.api_server}; {helps}")
     if asked and not failing:
-        yield Row("API servers", Level.OK, f"ready on {', '.join(one.name for one in asked)}")
+        yield StatusRow(
+            "API servers", Severity.OK, f"ready on {', '.join(one.name for one in asked)}"
+        )
 
 
-def judge_settings(comparison: Comparison | None) -> Iterator[Row]:
+def settings_rows(comparison: SettingsComparison | None) -> Iterator[StatusRow]:
     """Yield the rows about the versions and the settings that all masters must share."""
     if comparison is None:
         return
     if comparison.failure:
         text = f"not compared: {comparison.failure}; ask again when an API server is ready"
-        yield Row("settings", Level.WARNING, text)
+        yield StatusRow("settings", Severity.WARNING, text)
     elif not comparison.differences:
         versions = ", ".join(sorted(set(comparison.versions.values())))
-        yield Row("settings", Level.OK, f"the same on all masters; version {versions}")
+        yield StatusRow("settings", Severity.OK, f"the same on all masters; version {versions}")
     for one in comparison.differences:
         topic = "version" if one.setting == "version" else "settings"
-        yield Row(topic, Level.CRITICAL if one.critical else Level.WARNING, str(one))
+        yield StatusRow(topic, Severity.CRITICAL if one.critical else Severity.WARNING, str(one))
 
 
-def judge_api_address(endpoint: Endpoint | None, cluster_id: str = "") -> Iterator[Row]:
+def api_address_rows(endpoint: EndpointProbe | None, cluster_id: str = "") -> Iterator[StatusRow]:
     """Yield the row about `--api-address`, if there is one."""
     if endpoint is not None and cluster_id and endpoint.cluster_id not in ("", cluster_id):
         text = (
@@ -276,7 +287,7 @@ def judge_api_address(endpoint: Endpoint | None, cluster_id: str = "") -> Iterat
             f"{cluster_id}; decide which cluster to keep (see 'wherry docs "
             "emergencies#a-master-runs-another-cluster')"
         )
-        yield Row("API address", Level.CRITICAL, text)
+        yield StatusRow("API address", Severity.CRITICAL, text)
     elif endpoint is not None and endpoint.failure:
         text = (
             f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is "
@@ -284,12 +295,12 @@ def judge_api_address(endpoint: Endpoint | None, cluster_id: str = "") -> Iterat
             "uses it: if this master was emptied or restored, run 'wherry status' on the other "
             "masters of its former cluster"
         )
-        yield Row("API address", Level.CRITICAL, text)
+        yield StatusRow("API address", Severity.CRITICAL, text)
     elif endpoint is not None:
-        yield Row("API address", Level.OK, f"{endpoint.address} is ready")
+        yield StatusRow("API address", Severity.OK, f"{endpoint.address} is ready")
 
 
-def judge_node(endpoints: Sequence[Endpoint]) -> Iterator[Row]:
+def node_connectivity_rows(endpoints: Sequence[EndpointProbe]) -> Iterator[StatusRow]:
     """Yield the status row on how many API servers a node reaches; it is critical if none."""
     failed = [one for one in endpoints if one.failure]
     count = f"{len(endpoints) - len(failed)} of {len(endpoints)} answer this node"
@@ -298,9 +309,9 @@ def judge_node(endpoints: Sequence[Endpoint]) -> Iterator[Row]:
             f"{count} ({failed[0].failure}): run 'wherry status' on a master; if that is OK, check "
             "the network, or run 'wherry join' again"
         )
-        yield Row("API servers", Level.CRITICAL, text)
+        yield StatusRow("API servers", Severity.CRITICAL, text)
     elif failed:
         text = f"{count}, not {', '.join(one.address for one in failed)}"
-        yield Row("API servers", Level.OK, text)
+        yield StatusRow("API servers", Severity.OK, text)
     elif endpoints:
-        yield Row("API servers", Level.OK, count)
+        yield StatusRow("API servers", Severity.OK, count)

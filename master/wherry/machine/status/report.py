@@ -11,19 +11,19 @@ from typing import Any, Final
 
 from wherry.api.quantity import format_size
 from wherry.api.times import format_time
-from wherry.machine.remedy import Manager, Restart, Service
-from wherry.machine.status.etcd import Etcd, judge_etcd
+from wherry.machine.remedy import MachineService, RestartMachine, StartedBy
+from wherry.machine.status.etcd import EtcdStatus, etcd_rows
 from wherry.machine.status.masters import (
-    Comparison,
-    Endpoint,
-    Master,
-    Viewpoint,
-    compare,
-    judge_api_address,
-    judge_node,
-    judge_settings,
+    EndpointProbe,
+    LocalMaster,
+    MasterStatus,
+    SettingsComparison,
+    api_address_rows,
+    master_rows,
+    node_connectivity_rows,
+    settings_rows,
 )
-from wherry.machine.status.rows import Level, Row
+from wherry.machine.status.rows import Severity, StatusRow
 from wherry.process.text_table import format_columns
 
 NO_ANSWER: Final = "it does not answer"
@@ -44,7 +44,7 @@ _OWN_TOPICS: Final = ("disk", "quota", "clock")
 
 
 @dataclass(frozen=True, slots=True)
-class Process:
+class ProcessStatus:
     """A process of `wherry up`; `not_ready` is the reason, empty if the process is ready."""
 
     name: str
@@ -53,7 +53,7 @@ class Process:
 
 
 @dataclass(frozen=True, slots=True)
-class Certificate:
+class CertificateStatus:
     """A certificate in pki/; `valid` is (notBefore, notAfter) in Unix time, None if unreadable."""
 
     name: str
@@ -61,7 +61,7 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Saved:
+class SavedFile:
     """The file of a backup or a scheduled snapshot, and the Unix time at which it was saved."""
 
     file: str
@@ -84,7 +84,7 @@ class DailyBackup:
 
 
 @dataclass(frozen=True, slots=True)
-class Exit:
+class LastExit:
     """How `wherry up` last ended: `reason` is stopped, refused, crashed or killed.
 
     `at_s` is the Unix time of the exit, and None if the process was killed.
@@ -96,7 +96,7 @@ class Exit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class StatusFacts:
     """The facts that `wherry status` has gathered about a machine.
 
     Attributes:
@@ -124,58 +124,67 @@ class Facts:
     directory: str
     now_s: float
     holder: str = ""
-    processes: Sequence[Process] = ()
+    processes: Sequence[ProcessStatus] = ()
     problems: Mapping[str, str] = field(default_factory=dict)
-    manager: Manager = Manager.OWNER
+    manager: StartedBy = StartedBy.OWNER
     unfinished: str = ""
     usable: bool = True
     bad_settings: str = ""
-    etcd_certificates: Sequence[Certificate] = ()
+    etcd_certificates: Sequence[CertificateStatus] = ()
     started_at_s: float | None = None
     free_bytes: int
     read_only: bool = False
     stored_bytes: int | None = None
     quota_bytes: int = 0
-    certificates: Sequence[Certificate] = ()
+    certificates: Sequence[CertificateStatus] = ()
     missing: Sequence[str] = ()
-    last_exit: Exit | None = None
+    last_exit: LastExit | None = None
     start_command: str = ""
     name: str = ""
     cluster_id: str = ""
     peer_port: int = 2380
-    masters: Sequence[Master] = ()
-    settings: Comparison | None = None
-    api_address: Endpoint | None = None
-    api_servers: Sequence[Endpoint] = ()
-    etcd: Etcd | None = None
-    backup: Saved | None = None
+    masters: Sequence[MasterStatus] = ()
+    settings: SettingsComparison | None = None
+    api_address: EndpointProbe | None = None
+    api_servers: Sequence[EndpointProbe] = ()
+    etcd: EtcdStatus | None = None
+    backup: SavedFile | None = None
     daily_backup: DailyBackup | None = None
-    snapshot: Saved | None = None
+    snapshot: SavedFile | None = None
     snapshot_interval_s: float = 0
 
     @property
-    def restart(self) -> Restart:
+    def restart_remedy(self) -> RestartMachine:
         """Return the remedy that restarts this machine's processes."""
-        return Restart(Service(self.manager, self.directory))
+        return RestartMachine(MachineService(self.manager, self.directory))
 
 
-def judge(facts: Facts) -> list[Row]:
+def status_rows(facts: StatusFacts) -> list[StatusRow]:
     """Return the rows of the `wherry status` report, each with a topic, a level and a message."""
-    topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups, _daily)
+    topics = (
+        _process_rows,
+        _disk_rows,
+        _quota_rows,
+        _clock_rows,
+        _certificate_rows,
+        _master_rows,
+        _backup_rows,
+        _daily_backup_rows,
+    )
     rows = [row for topic in topics for row in topic(facts)]
-    return [*rows, *_problems(facts, {row.topic for row in rows if row.level})]
+    return [*rows, *_problem_rows(facts, {row.topic for row in rows if row.level})]
 
 
-def worst(rows: Sequence[Row]) -> Level:
+def worst_level(rows: Sequence[StatusRow]) -> Severity:
     """Return the most severe level among `rows`, which is the exit code of `wherry status`."""
     return max(row.level for row in rows)
 
 
-def format_report(directory: str, rows: Sequence[Row]) -> str:
+def format_report(directory: str, rows: Sequence[StatusRow]) -> str:
     """Return the report as text; monitoring systems show its first line."""
     wrong = dict.fromkeys(row.topic for row in rows if row.level)
-    head = f"{worst(rows).name}: {directory}" + (f": {', '.join(wrong)}" if wrong else "")
-    level_width = len(Level.CRITICAL.name)  # the same columns whatever is wrong
+    head = f"{worst_level(rows).name}: {directory}" + (f": {', '.join(wrong)}" if wrong else "")
+    level_width = len(Severity.CRITICAL.name)  # the same columns whatever is wrong
     cells = [
         ((r.level.name if r.level else "ok").ljust(level_width), r.topic, _one_line(r.text))
         for r in rows
@@ -188,13 +197,15 @@ def _one_line(text: str) -> str:
     return "".join(each if each.isprintable() else " " for each in text)
 
 
-def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> dict[str, Any]:
+def as_json(
+    directory: str, rows: Sequence[StatusRow], facts: StatusFacts | None = None
+) -> dict[str, Any]:
     """Return the status report as JSON data; `facts` is None if the directory was unreadable."""
     versions = facts.settings.versions if facts and facts.settings else {}
     ended = facts.last_exit if facts else None
     return {
-        "status": worst(rows).name,
-        "exitCode": int(worst(rows)),
+        "status": worst_level(rows).name,
+        "exitCode": int(worst_level(rows)),
         "directory": directory,
         "checks": [*map(_row_as_json, rows)],
         "masters": [_master_as_json(one, versions) for one in (facts.masters if facts else ())],
@@ -207,12 +218,12 @@ def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> 
     }
 
 
-def _row_as_json(row: Row) -> dict[str, str]:
+def _row_as_json(row: StatusRow) -> dict[str, str]:
     named = {"problem": row.problem} if row.problem else {}
     return {"topic": row.topic, "status": row.level.name, "message": row.text, **named}
 
 
-def _master_as_json(master: Master, versions: Mapping[str, str]) -> dict[str, Any]:
+def _master_as_json(master: MasterStatus, versions: Mapping[str, str]) -> dict[str, Any]:
     return {
         "name": master.name,
         "address": master.address or None,
@@ -227,39 +238,41 @@ def _master_as_json(master: Master, versions: Mapping[str, str]) -> dict[str, An
     }
 
 
-def _span(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, size in (("days", _DAY_S), ("hours", 3600)):
         if seconds >= 2 * size:
             return f"{seconds // size:.0f} {unit}"
     return f"{max(0, seconds) // 60:.0f} min"
 
 
-def _processes(facts: Facts) -> Iterator[Row]:
+def _process_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     if not facts.holder:
-        yield Row("processes", Level.CRITICAL, _why_stopped(facts))
+        yield StatusRow("processes", Severity.CRITICAL, _why_stopped(facts))
     elif not facts.processes:
         text = (
             f"{facts.holder} has locked the directory and lists no processes: ask again later, "
-            f"or {facts.restart} if it is of an earlier release"
+            f"or {facts.restart_remedy} if it is of an earlier release"
         )
-        yield Row("processes", Level.WARNING, text)
+        yield StatusRow("processes", Severity.WARNING, text)
     elif ready := [one.name for one in facts.processes if not one.not_ready]:
-        yield Row("processes", Level.OK, f"{facts.holder} runs {', '.join(ready)}")
+        yield StatusRow("processes", Severity.OK, f"{facts.holder} runs {', '.join(ready)}")
     if facts.bad_settings:
         text = f"{facts.bad_settings.rstrip('.')}; correct that, or 'wherry up' does not start"
-        yield Row("settings file", Level.WARNING if facts.holder else Level.CRITICAL, text)
+        yield StatusRow(
+            "settings file", Severity.WARNING if facts.holder else Severity.CRITICAL, text
+        )
     if facts.unfinished and facts.usable:
         text = f"has not finished; if it does not run any more, run '{facts.unfinished}'"
-        yield Row("upgrade", Level.WARNING, text)
+        yield StatusRow("upgrade", Severity.WARNING, text)
     for one in facts.processes:
         if one.not_ready:
             text = f"not ready: {one.not_ready}; see {facts.directory}/logs/{one.name}.log"
             if one.not_ready == NO_ANSWER:
-                text += f"; if this persists, {facts.restart}"
-            yield Row(one.name, Level.CRITICAL, text)
+                text += f"; if this persists, {facts.restart_remedy}"
+            yield StatusRow(one.name, Severity.CRITICAL, text)
 
 
-def _why_stopped(facts: Facts) -> str:
+def _why_stopped(facts: StatusFacts) -> str:
     if not facts.usable:
         return f"stopped, and '{facts.unfinished}' did not finish: run it again"
     start = (
@@ -268,14 +281,14 @@ def _why_stopped(facts: Facts) -> str:
         else f"start 'wherry up --data-dir {facts.directory}' with its usual flags"
     )
     match facts.last_exit:
-        case Exit("killed"):
+        case LastExit("killed"):
             return f"stopped: 'wherry up' was killed, or the machine lost power; {start}"
-        case Exit("stopped", float() | int() as at_s):
+        case LastExit("stopped", float() | int() as at_s):
             return f"stopped by a signal at {format_time(at_s)}: {start}"
-        case Exit("refused", float() | int() as at_s, message):
+        case LastExit("refused", float() | int() as at_s, message):
             return f"stopped at {format_time(at_s)}: {message.rstrip('.')}; after that, {start}"
-        case Exit("crashed", float() | int() as at_s, message):
-            systemd = facts.manager is Manager.SYSTEMD
+        case LastExit("crashed", float() | int() as at_s, message):
+            systemd = facts.manager is StartedBy.SYSTEMD
             output = "'journalctl -u wherry'" if systemd else "'wherry up'"
             return (
                 f"stopped at {format_time(at_s)} by a bug, {message}: report it with the traceback "
@@ -285,23 +298,23 @@ def _why_stopped(facts: Facts) -> str:
             return f"stopped: {start}"
 
 
-def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
+def _problem_rows(facts: StatusFacts, told: Collection[str]) -> Iterator[StatusRow]:
     """Yield a warning row for each distinct problem that the processes report.
 
     `told` has the topics that already have a warning or worse; a disk, quota or clock problem among
     them is skipped.
     """
     said: set[str] = set()
-    for process in (Process("wherry up", problems=facts.problems), *facts.processes):
+    for process in (ProcessStatus("wherry up", problems=facts.problems), *facts.processes):
         for name, text in process.problems.items():
-            if _is_found_anew(name, facts):
+            if _is_already_reported(name, facts):
                 continue
             if text not in said and not (name in told and name in _OWN_TOPICS):
                 said.add(text)
-                yield Row(process.name, Level.WARNING, text, name)
+                yield StatusRow(process.name, Severity.WARNING, text, name)
 
 
-def _is_found_anew(problem: str, facts: Facts) -> bool:
+def _is_already_reported(problem: str, facts: StatusFacts) -> bool:
     """Tell whether the comparison of the masters already reports the `wherry up` `problem`."""
     if problem.startswith("settings/"):
         return facts.settings is not None and not facts.settings.failure
@@ -311,39 +324,39 @@ def _is_found_anew(problem: str, facts: Facts) -> bool:
     )
 
 
-def _disk(facts: Facts) -> Iterator[Row]:
+def _disk_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     free, snapshot = f"{format_size(facts.free_bytes)} free", (facts.stored_bytes or 0) * 3 // 2
     if facts.read_only:
         text = "read-only: see 'dmesg' for the cause, and mount it for writing"
-        yield Row("disk", Level.CRITICAL, text)
+        yield StatusRow("disk", Severity.CRITICAL, text)
     elif facts.free_bytes < _LEAST_FREE_BYTES + snapshot:
         text = f"{free}, too little to keep writing: free space on the disk of {facts.directory}"
-        yield Row("disk", Level.CRITICAL, text)
+        yield StatusRow("disk", Severity.CRITICAL, text)
     elif facts.free_bytes < _LITTLE_FREE_BYTES + 2 * snapshot:
         text = f"only {free}: free space on the disk of {facts.directory}"
-        yield Row("disk", Level.WARNING, text)
+        yield StatusRow("disk", Severity.WARNING, text)
     else:
-        yield Row("disk", Level.OK, free)
+        yield StatusRow("disk", Severity.OK, free)
 
 
-def _quota(facts: Facts) -> Iterator[Row]:
+def _quota_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     stored, quota = facts.stored_bytes, facts.quota_bytes
     if stored is None:
         return
     if quota <= 0:
-        yield Row("quota", Level.OK, f"{format_size(stored)} stored, without a quota")
+        yield StatusRow("quota", Severity.OK, f"{format_size(stored)} stored, without a quota")
         return
     used = f"{format_size(stored)} of {format_size(quota)} ({stored * 100 // quota} %)"
     helps = "delete objects, or raise --quota-backend-bytes"
     if stored > quota:
-        yield Row("quota", Level.CRITICAL, f"{used}, writes are refused: {helps}")
+        yield StatusRow("quota", Severity.CRITICAL, f"{used}, writes are refused: {helps}")
     elif stored >= _QUOTA_WARNING * quota:
-        yield Row("quota", Level.WARNING, f"{used}: {helps}")
+        yield StatusRow("quota", Severity.WARNING, f"{used}: {helps}")
     else:
-        yield Row("quota", Level.OK, used)
+        yield StatusRow("quota", Severity.OK, used)
 
 
-def _clock(facts: Facts) -> Iterator[Row]:
+def _clock_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     now = format_time(facts.now_s)
     begin_s, name = max(
         ((c.valid[0], c.name) for c in facts.certificates if c.valid), default=(0, "")
@@ -351,17 +364,17 @@ def _clock(facts: Facts) -> Iterator[Row]:
     if facts.now_s < begin_s:
         text = (
             f"shows {now}, and {name} begins at {format_time(begin_s)}: set the clock; if it is "
-            f"right, {facts.restart}"
+            f"right, {facts.restart_remedy}"
         )
-        yield Row("clock", Level.CRITICAL, text)
+        yield StatusRow("clock", Severity.CRITICAL, text)
     else:
-        yield Row("clock", Level.OK, now)
+        yield StatusRow("clock", Severity.OK, now)
 
 
-def _certificates(facts: Facts) -> Iterator[Row]:
+def _certificate_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     directory = shlex.quote(facts.directory)
     renew = (
-        f"{facts.restart}, or renew with 'wherry init' if that made them"
+        f"{facts.restart_remedy}, or renew with 'wherry init' if that made them"
         if facts.masters
         else (
             "a node renews them while it reaches a master; once they have expired, run 'wherry "
@@ -369,9 +382,11 @@ def _certificates(facts: Facts) -> Iterator[Row]:
         )
     )
     rows = [
-        *_ending(facts, [one for one in facts.certificates if one.name != "ca.crt"], renew),
-        *_ending(facts, facts.etcd_certificates, f"replace that file, and {facts.restart}"),
-        *_ending(
+        *_expiry_rows(facts, [one for one in facts.certificates if one.name != "ca.crt"], renew),
+        *_expiry_rows(
+            facts, facts.etcd_certificates, f"replace that file, and {facts.restart_remedy}"
+        ),
+        *_expiry_rows(
             facts,
             [one for one in facts.certificates if one.name == "ca.crt"],
             f"the cluster needs a new CA: run 'wherry rotate ca --data-dir {directory}'"
@@ -382,15 +397,19 @@ def _certificates(facts: Facts) -> Iterator[Row]:
     if damaged := [one.name for one in facts.certificates if one.valid is None]:
         helps = "copy it from a backup or a master" if "ca.crt" in damaged else renew
         rows.append(
-            Row("certificates", Level.CRITICAL, f"cannot read {', '.join(damaged)}: {helps}")
+            StatusRow(
+                "certificates", Severity.CRITICAL, f"cannot read {', '.join(damaged)}: {helps}"
+            )
         )
     for name in facts.missing:
         text = f"{facts.directory}/pki/{name} is missing: copy it from another master or a backup"
-        rows.append(Row("certificates", Level.CRITICAL, text))
+        rows.append(StatusRow("certificates", Severity.CRITICAL, text))
     yield from [row for row in rows if row.level] or rows[:1]
 
 
-def _ending(facts: Facts, certificates: Sequence[Certificate], helps: str) -> Iterator[Row]:
+def _expiry_rows(
+    facts: StatusFacts, certificates: Sequence[CertificateStatus], helps: str
+) -> Iterator[StatusRow]:
     """Yield a row about the certificate that expires first."""
     dated = [(one.valid[1], one.valid[0], one.name) for one in certificates if one.valid]
     if not dated:
@@ -400,29 +419,35 @@ def _ending(facts: Facts, certificates: Sequence[Certificate], helps: str) -> It
     warning_s = min(_CERTIFICATE_WARNING_S, _CERTIFICATE_WARNING * (end_s - begin_s))
     if left_s <= 0:
         text = f"{name} expired at {format_time(end_s)}: check the clock; {helps}"
-        yield Row("certificates", Level.CRITICAL, text)
+        yield StatusRow("certificates", Severity.CRITICAL, text)
     elif left_s < (_CA_WARNING_S if name == "ca.crt" else warning_s):
-        yield Row("certificates", Level.WARNING, f"{name} expires in {_span(left_s)}: {helps}")
+        yield StatusRow(
+            "certificates",
+            Severity.WARNING,
+            f"{name} expires in {_format_duration(left_s)}: {helps}",
+        )
     else:
-        yield Row("certificates", Level.OK, f"the first expires in {_span(left_s)} ({name})")
+        yield StatusRow(
+            "certificates", Severity.OK, f"the first expires in {_format_duration(left_s)} ({name})"
+        )
 
 
-def _masters(facts: Facts) -> Iterator[Row]:
-    here = Viewpoint(
+def _master_rows(facts: StatusFacts) -> Iterator[StatusRow]:
+    here = LocalMaster(
         directory=facts.directory,
         name=facts.name,
         cluster_id=facts.cluster_id,
         peer_port=facts.peer_port,
         manager=facts.manager,
     )
-    yield from judge_etcd(facts.etcd)
-    yield from compare(facts.masters, here)
-    yield from judge_api_address(facts.api_address, facts.cluster_id)
-    yield from judge_settings(facts.settings)
-    yield from judge_node(facts.api_servers)
+    yield from etcd_rows(facts.etcd)
+    yield from master_rows(facts.masters, here)
+    yield from api_address_rows(facts.api_address, facts.cluster_id)
+    yield from settings_rows(facts.settings)
+    yield from node_connectivity_rows(facts.api_servers)
 
 
-def _backups(facts: Facts) -> Iterator[Row]:
+def _backup_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     """Yield the status rows on a master's last backup and last scheduled snapshot.
 
     Warn if nothing was saved for two snapshot intervals, or for a week if none are scheduled. That
@@ -431,37 +456,45 @@ def _backups(facts: Facts) -> Iterator[Row]:
     if not facts.masters:
         return
 
-    def told(saved: Saved | None, none: str) -> str:
-        return f"{_span(facts.now_s - saved.at_s)} ago, {saved.file}" if saved else none
+    def format_saved(saved: SavedFile | None, none: str) -> str:
+        return f"{_format_duration(facts.now_s - saved.at_s)} ago, {saved.file}" if saved else none
 
     times = [one.at_s for one in (facts.backup, facts.snapshot) if one and one.at_s <= facts.now_s]
     since_s = max([*times, facts.started_at_s or facts.now_s])
     limit_s = 2 * facts.snapshot_interval_s + 600 if facts.snapshot_interval_s else _UNSAVED_S
     late = bool(facts.holder) and facts.now_s - since_s > limit_s
-    yield Row("last backup", Level.OK, told(facts.backup, "none: run 'wherry backup FILE'"))
-    text = told(facts.snapshot, "none yet" if facts.snapshot_interval_s else "none are scheduled")
+    yield StatusRow(
+        "last backup", Severity.OK, format_saved(facts.backup, "none: run 'wherry backup FILE'")
+    )
+    text = format_saved(
+        facts.snapshot, "none yet" if facts.snapshot_interval_s else "none are scheduled"
+    )
     if late:
         text += (
-            f"; nothing was saved for {_span(facts.now_s - since_s)}: run 'wherry backup FILE', "
+            f"; nothing was saved for {_format_duration(facts.now_s - since_s)}: run 'wherry backup FILE', "
             "and see logs/store.log"
         )
-    yield Row("last snapshot", Level.WARNING if late else Level.OK, text)
+    yield StatusRow("last snapshot", Severity.WARNING if late else Severity.OK, text)
 
 
-def _daily(facts: Facts) -> Iterator[Row]:
+def _daily_backup_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     if (daily := facts.daily_backup) is None:
         return
     saved_s = facts.backup.at_s if facts.backup and facts.backup.at_s <= facts.now_s else None
     age_s = facts.now_s - (daily.since_s if saved_s is None else saved_s)
     again = "see 'journalctl -u wherry-backup', and run 'sudo systemctl start wherry-backup'"
     if daily.failure:
-        yield Row("daily backup", Level.WARNING, f"has failed ({daily.failure}): {again}")
+        yield StatusRow("daily backup", Severity.WARNING, f"has failed ({daily.failure}): {again}")
     elif not daily.scheduled:
         # A failed `wherry install` has left the timer disabled, and `start` would not outlast a boot.
         start = "sudo systemctl enable --now wherry-backup.timer"
         text = f"wherry-backup.timer is stopped: run '{start}'"
-        yield Row("daily backup", Level.WARNING, text)
+        yield StatusRow("daily backup", Severity.WARNING, text)
     elif age_s > _DAILY_LATE_S:
-        yield Row("daily backup", Level.WARNING, f"nothing was saved for {_span(age_s)}: {again}")
+        yield StatusRow(
+            "daily backup",
+            Severity.WARNING,
+            f"nothing was saved for {_format_duration(age_s)}: {again}",
+        )
     else:
-        yield Row("daily backup", Level.OK, "wherry-backup.timer is active")
+        yield StatusRow("daily backup", Severity.OK, "wherry-backup.timer is active")

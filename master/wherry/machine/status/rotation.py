@@ -7,18 +7,20 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import WherryError
-from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.pairs import KeyPairFiles
 from wherry.machine.datastore import keys
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.rotation.records import Records
+from wherry.machine.rotation.records import RotationRecords
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 
 _TIMEOUT_S: Final = 3.0
 
 
-async def ask_rotation(directory: Path, cluster: ClusterFile, *, running: bool) -> dict[str, str]:
+async def unfinished_rotation_problem(
+    directory: Path, cluster: ClusterFile, *, running: bool
+) -> dict[str, str]:
     """Return the problem `rotation` of a running master. Other rows report a silent store."""
     socket = directory / "store.sock"
     if not (running and (cluster.datastore or socket.exists())):
@@ -27,13 +29,13 @@ async def ask_rotation(directory: Path, cluster: ClusterFile, *, running: bool) 
         store: Store = (
             keys.connect(cluster.datastore)
             if cluster.datastore
-            else StoreClient([f"unix://{socket}"], Sockets(), SystemRandom())
+            else StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
         )
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                records = Records(store, Pairs(directory / "pki"))
-                if await records.any_locally() and (state := (await records.read()).state):
-                    return {"rotation": state.unfinished(directory)}
+                records = RotationRecords(store, KeyPairFiles(directory / "pki"))
+                if await records.has_local_state() and (state := (await records.read()).state):
+                    return {"rotation": state.unfinished_message(directory)}
         finally:
             await store.close()
     return {}

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 
-class Level(IntEnum):
+class Severity(IntEnum):
     """The severity of a row of `wherry status`; the values are the command's exit codes."""
 
     OK = 0
@@ -14,13 +14,13 @@ class Level(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class StatusRow:
     """A line of the `wherry status` report.
 
     If it comes from a process's `/problems` endpoint, `problem` is its name there.
     """
 
     topic: str
-    level: Level
+    level: Severity
     text: str
     problem: str = field(default="", compare=False)

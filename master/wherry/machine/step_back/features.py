@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from wherry.machine.install.facts import Release
+from wherry.machine.install.facts import InstalledRelease
 
 
-class OnRestore(Enum):
+class RestoreEffect(Enum):
     """What a restore does to a feature's state."""
 
     REVERTS = auto()
@@ -25,7 +25,7 @@ class OnRestore(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Feature:
+class StatefulFeature:
     """A feature's state; the lists have spaces between their names.
 
     Attributes:
@@ -37,48 +37,52 @@ class Feature:
     """
 
     since: str
-    on_restore: OnRestore
+    on_restore: RestoreEffect
     settings: str = ""
     addons: str = ""
     files: str = ""
     keys: str = ""
 
-    def is_missing_in(self, release: Release | None) -> bool:
+    def is_missing_in(self, release: InstalledRelease | None) -> bool:
         """Tell whether `release` is older than this feature; None is the running program."""
-        return release is not None and _numbers(release.version) < _numbers(self.since)
+        return release is not None and _version_numbers(release.version) < _version_numbers(
+            self.since
+        )
 
 
-def _numbers(version: str) -> list[int]:
+def _version_numbers(version: str) -> list[int]:
     return [int(part) for part in re.findall(r"\d+", version)[:3]]
 
 
-ETCD: Final = Feature(
+ETCD: Final = StatefulFeature(
     "0.3.0",
-    OnRestore.REVERTS,
+    RestoreEffect.REVERTS,
     settings="datastore-endpoint datastore-cafile datastore-certfile datastore-keyfile",
 )
-FENCES: Final = Feature("0.3.0", OnRestore.REVERTS)
-RETIRED_CREDENTIALS: Final = Feature("0.3.0", OnRestore.STAYS_REVOKED, keys="/wherry/retired")
+FENCES: Final = StatefulFeature("0.3.0", RestoreEffect.REVERTS)
+RETIRED_CREDENTIALS: Final = StatefulFeature(
+    "0.3.0", RestoreEffect.STAYS_REVOKED, keys="/wherry/retired"
+)
 FEATURES: Final = (
     ETCD,
     FENCES,
     RETIRED_CREDENTIALS,
-    Feature(
+    StatefulFeature(
         "0.1.0",
-        OnRestore.STAYS_REVOKED,
+        RestoreEffect.STAYS_REVOKED,
         files="pki admin.kubeconfig join.token tokens.csv encryption.yaml",
     ),
-    Feature(
+    StatefulFeature(
         "0.1.0",
-        OnRestore.IS_REBUILT,
+        RestoreEffect.IS_REBUILT,
         settings="config data-dir role runtime runtime-endpoint ephemeral master apiserver "
         "kubeconfig-context health-port name address",
         files="cluster.yaml",
         keys="/wherry/author",
     ),
-    Feature(
+    StatefulFeature(
         "0.1.0",
-        OnRestore.REVERTS,
+        RestoreEffect.REVERTS,
         settings="log-level log-format nodes hollow-complete-jobs hollow-check-references "
         "hollow-rules tls-san cluster-cidr service-cidr ipv6-address cluster-signing-duration "
         "quota-backend-bytes snapshot-interval snapshot-retention snapshot-dir history-max-age "
@@ -88,22 +92,22 @@ FEATURES: Final = (
         addons="helm ingress logging mesh multicluster",
         files="machine.yaml manifests agent/pod-manifests agent/registries.yaml",
     ),
-    Feature(
+    StatefulFeature(
         "0.2.0",
-        OnRestore.REVERTS,
+        RestoreEffect.REVERTS,
         settings="api-address mesh-image",
         addons="acme alerts backup",
         keys="/wherry/rotation/",
     ),
-    Feature(
+    StatefulFeature(
         "0.3.0",
-        OnRestore.REVERTS,
+        RestoreEffect.REVERTS,
         settings="extra-bind-address backup-image logging-image pause-image",
         files="rehearsal",
     ),
-    Feature(
+    StatefulFeature(
         "0.3.0",
-        OnRestore.IS_REBUILT,
+        RestoreEffect.IS_REBUILT,
         keys="/wherry/cluster /wherry/left /wherry/masters/ /wherry/move/",
     ),
 )

@@ -19,7 +19,7 @@ from wherry.machine.settings.values import as_list
 from wherry.machine.shared.encryption import keys_for
 from wherry.machine.shared.settings import IDENTITY
 from wherry.machine.step_back import features
-from wherry.machine.step_back.features import OnRestore
+from wherry.machine.step_back.features import RestoreEffect
 from wherry.machine.step_back.state import (
     ACCOUNTS,
     BINDINGS,
@@ -29,10 +29,10 @@ from wherry.machine.step_back.state import (
     SECRETS,
     USERS,
     VOLUMES,
-    State,
+    ClusterState,
+    RestoreEnvironment,
     StoredObject,
     StoreState,
-    Surroundings,
     TargetEtcd,
 )
 
@@ -46,10 +46,10 @@ _PROTECTIONS: Final = (
     *("/registry/networkpolicies/", "/registry/validatingwebhookconfigurations/"),
     *("/registry/validatingadmissionpolicies/", "/registry/validatingadmissionpolicybindings/"),
 )
-_NOTHING_AROUND: Final = Surroundings()
+_NOTHING_AROUND: Final = RestoreEnvironment()
 
 
-class Effect(Enum):
+class PlanEffect(Enum):
     """What happens to a thing; a plan is in this order."""
 
     UNKNOWN = auto()
@@ -64,7 +64,7 @@ class Effect(Enum):
     UNDELETED = auto()
 
 
-class Topic(Enum):
+class PlanTopic(Enum):
     """The kind of thing."""
 
     PRESENT = auto()
@@ -87,12 +87,12 @@ class Topic(Enum):
 class Consequence:
     """One line of a plan. The name of an object is its key without `/registry/`."""
 
-    effect: Effect
-    topic: Topic
+    effect: PlanEffect
+    topic: PlanTopic
     name: str = ""
 
 
-class Reason(Enum):
+class RefusalReason(Enum):
     """Why a command refuses; `report.py` has the messages."""
 
     OLD_MAJORITY = auto()
@@ -112,7 +112,12 @@ class Reason(Enum):
 
 
 FORCIBLE: Final = frozenset(
-    {Reason.OLD_MAJORITY, Reason.OTHER_AUTHORITY, Reason.FOREIGN_ETCD, Reason.RETIRED_CREDENTIALS}
+    {
+        RefusalReason.OLD_MAJORITY,
+        RefusalReason.OTHER_AUTHORITY,
+        RefusalReason.FOREIGN_ETCD,
+        RefusalReason.RETIRED_CREDENTIALS,
+    }
 )
 """The refusals that `--force` overrides."""
 
@@ -121,23 +126,23 @@ FORCIBLE: Final = frozenset(
 class Refusal:
     """A reason, and the names or numbers for its message."""
 
-    reason: Reason
+    reason: RefusalReason
     details: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class StepBackPlan:
     """What a step back would do; `source` is where the present objects were read."""
 
     consequences: tuple[Consequence, ...]
     refusals: tuple[Refusal, ...] = ()
     source: str = ""
 
-    def names(self, effect: Effect, topic: Topic) -> list[str]:
+    def affected_names(self, effect: PlanEffect, topic: PlanTopic) -> list[str]:
         """Return the names of the things of one kind to which `effect` happens."""
         return [c.name for c in self.consequences if (c.effect, c.topic) == (effect, topic)]
 
-    def without(self, earlier: "Plan") -> "Plan":
+    def new_since(self, earlier: "StepBackPlan") -> "StepBackPlan":
         """Return the part of this plan that `earlier` did not have."""
         known = set(earlier.consequences)
         return replace(self, consequences=tuple(c for c in self.consequences if c not in known))
@@ -145,11 +150,13 @@ class Plan:
     @property
     def needs_consent(self) -> bool:
         """Tell whether data is lost, access returns or a protection ends, or that may be so."""
-        harmless = (Effect.STAYS_REVOKED, Effect.UNDELETED)
+        harmless = (PlanEffect.STAYS_REVOKED, PlanEffect.UNDELETED)
         return any(each.effect not in harmless for each in self.consequences)
 
 
-def plan_step_back(present: State, result: State, around: Surroundings = _NOTHING_AROUND) -> Plan:
+def plan_step_back(
+    present: ClusterState, result: ClusterState, around: RestoreEnvironment = _NOTHING_AROUND
+) -> StepBackPlan:
     """Return what is lost, returns or ends between `present` and `result`, and the refusals."""
     found = {
         *_compare_stores(present, result),
@@ -158,38 +165,40 @@ def plan_step_back(present: State, result: State, around: Surroundings = _NOTHIN
         *_compare_encryption(present, result),
         *_compare_settings(present, result),
         *_find_missing_features(present, result),
-        *(_name_object(Effect.STAYS_REVOKED, key) for key in around.revoked),
+        *(_object_consequence(PlanEffect.STAYS_REVOKED, key) for key in around.revoked),
     }
     if around.etcd and around.etcd_objects != "keep" and around.etcd.room.quota_bytes is None:
-        found.add(Consequence(Effect.UNKNOWN, Topic.ETCD_QUOTA))
-    plan = Plan(tuple(sorted(found, key=lambda c: (c.effect.value, c.topic.value, c.name))))
-    refusals = (*_refuse_restore(plan, result, around), *_refuse_release(plan, present, result))
-    return Plan(plan.consequences, refusals, present.store.source if present.store else "")
+        found.add(Consequence(PlanEffect.UNKNOWN, PlanTopic.ETCD_QUOTA))
+    plan = StepBackPlan(tuple(sorted(found, key=lambda c: (c.effect.value, c.topic.value, c.name))))
+    refusals = (*_restore_refusals(plan, result, around), *_release_refusals(plan, present, result))
+    return StepBackPlan(plan.consequences, refusals, present.store.source if present.store else "")
 
 
-def _name_each(effect: Effect, topic: Topic, names: Iterable[str]) -> Iterator[Consequence]:
+def _consequences_for(
+    effect: PlanEffect, topic: PlanTopic, names: Iterable[str]
+) -> Iterator[Consequence]:
     return (Consequence(effect, topic, name) for name in names)
 
 
-def _name_object(effect: Effect, key: str) -> Consequence:
-    if key.startswith(USERS) and key != f"{USERS}default" and effect is not Effect.REVERTED:
-        return Consequence(effect, Topic.USER, key.removeprefix(USERS))
-    if key.startswith(CLAIMS) and effect in (Effect.LOST, Effect.UNDELETED):
-        return Consequence(effect, Topic.VOLUME, key.removeprefix(CLAIMS))
-    return Consequence(effect, Topic.OBJECT, key.removeprefix("/registry/"))
+def _object_consequence(effect: PlanEffect, key: str) -> Consequence:
+    if key.startswith(USERS) and key != f"{USERS}default" and effect is not PlanEffect.REVERTED:
+        return Consequence(effect, PlanTopic.USER, key.removeprefix(USERS))
+    if key.startswith(CLAIMS) and effect in (PlanEffect.LOST, PlanEffect.UNDELETED):
+        return Consequence(effect, PlanTopic.VOLUME, key.removeprefix(CLAIMS))
+    return Consequence(effect, PlanTopic.OBJECT, key.removeprefix("/registry/"))
 
 
-def _compare_stores(present: State, result: State) -> Iterator[Consequence]:
+def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     now, then = present.store, result.store or StoreState()
     if now is then:
         return
     is_other = now is not None and bool(then.objects) and not now.is_same_cluster(then)
     if now is None or not now.is_current or is_other:
-        yield Consequence(Effect.UNKNOWN, Topic.PRESENT)
-        yield from _name_each(Effect.HAS_ACCESS, Topic.USER, then.users)
+        yield Consequence(PlanEffect.UNKNOWN, PlanTopic.PRESENT)
+        yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.USER, then.users)
     for key, restored in then.objects.items():
         if not restored.readable:
-            yield _name_object(Effect.UNREADABLE, key)
+            yield _object_consequence(PlanEffect.UNREADABLE, key)
     if now is not None:
         yield from _compare_objects(now, StoreState() if is_other else then)
 
@@ -199,133 +208,143 @@ def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]
         restored = then.objects.get(key)
         if restored is None or actual.is_replaced_by(restored):
             ends = key.startswith(_PROTECTIONS) and bool(then.objects)
-            yield _name_object(Effect.PROTECTION_ENDS if ends else Effect.LOST, key)
+            yield _object_consequence(PlanEffect.PROTECTION_ENDS if ends else PlanEffect.LOST, key)
         elif actual.digest != restored.digest:
-            effect = Effect.ACCESS_RETURNS if key.startswith(_RBAC) else Effect.REVERTED
-            yield _name_object(effect, key)
+            effect = PlanEffect.ACCESS_RETURNS if key.startswith(_RBAC) else PlanEffect.REVERTED
+            yield _object_consequence(effect, key)
         if restored is not None and key.startswith(NAMESPACES):
             yield from _compare_namespace(key.removeprefix(NAMESPACES), actual, restored)
     for key, restored in then.objects.items():
         if restored.is_replaced_by(now.objects.get(key)):
             grants = restored.is_token or key.startswith((*_RBAC, ACCOUNTS, JOIN_TOKENS))
-            yield _name_object(Effect.ACCESS_RETURNS if grants else Effect.UNDELETED, key)
+            yield _object_consequence(
+                PlanEffect.ACCESS_RETURNS if grants else PlanEffect.UNDELETED, key
+            )
 
 
 def _compare_namespace(name: str, now: StoredObject, then: StoredObject) -> Iterator[Consequence]:
     if fence.is_fenced(now.labels) and not fence.is_fenced(then.labels):
-        yield Consequence(Effect.PROTECTION_ENDS, Topic.FENCE, name)
+        yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.FENCE, name)
     before, after = (_STRICTNESS.get(each.labels.get(ENFORCE, ""), 0) for each in (now, then))
     if after < before:
-        yield Consequence(Effect.PROTECTION_ENDS, Topic.POD_SECURITY, name)
+        yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.POD_SECURITY, name)
 
 
-def _compare_volumes(present: State, result: State) -> Iterator[Consequence]:
+def _compare_volumes(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     """Yield the directories that are removed, with the name of each one's PVC if it is known."""
     names = {}
-    for volume in (present.store.below(VOLUMES) if present.store else {}).values():
+    for volume in (present.store.objects_with_prefix(VOLUMES) if present.store else {}).values():
         spec = volume.body.get("spec", {})
         if claim := spec.get("claimRef"):
             path = (spec.get("local") or spec.get("hostPath") or {}).get("path")
             names[path] = f"{claim.get('namespace')}/{claim.get('name')}"
     for path in set(present.volumes) - set(result.volumes):
-        yield Consequence(Effect.LOST, Topic.VOLUME, names.get(path, path))
+        yield Consequence(PlanEffect.LOST, PlanTopic.VOLUME, names.get(path, path))
 
 
-def _compare_credentials(present: State, result: State) -> Iterator[Consequence]:
+def _compare_credentials(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     revived = (name for key, name in result.credentials.items() if key in present.retired)
-    yield from _name_each(Effect.ACCESS_RETURNS, Topic.CREDENTIAL, revived)
+    yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL, revived)
     lost = (name for key, name in present.credentials.items() if key not in result.credentials)
-    yield from _name_each(Effect.LOST, Topic.CREDENTIAL, lost)
+    yield from _consequences_for(PlanEffect.LOST, PlanTopic.CREDENTIAL, lost)
     now, then = present.static_tokens, result.static_tokens or {}
     if now is None:
-        yield from _name_each(Effect.HAS_ACCESS, Topic.STATIC_TOKEN, then.values())
+        yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.STATIC_TOKEN, then.values())
         return
     returning, ending = (then[k] for k in then.keys() - now), (now[k] for k in now.keys() - then)
-    yield from _name_each(Effect.ACCESS_RETURNS, Topic.STATIC_TOKEN, returning)
-    yield from _name_each(Effect.LOST, Topic.STATIC_TOKEN, ending)
+    yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.STATIC_TOKEN, returning)
+    yield from _consequences_for(PlanEffect.LOST, PlanTopic.STATIC_TOKEN, ending)
 
 
-def _compare_encryption(present: State, result: State) -> Iterator[Consequence]:
+def _compare_encryption(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     now, then = present.encryption, result.encryption
     if then is None:
         return
     if now is None:  # the master's disk is lost; a value that `then` cannot read has a newer key
-        secrets = present.store.below(SECRETS) if present.store else {}
+        secrets = present.store.objects_with_prefix(SECRETS) if present.store else {}
         changed = {"secrets" for each in secrets.values() if not each.readable}
     else:
         named = {name for entry in (*now, *then) for name in entry.resources}
         changed = {name for name in named if keys_for(then, name)[0] != keys_for(now, name)[0]}
     for resource in changed:
         if (writer := keys_for(then, resource)[0]) == IDENTITY:
-            yield Consequence(Effect.PROTECTION_ENDS, Topic.ENCRYPTION, resource)
+            yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.ENCRYPTION, resource)
         else:
-            yield Consequence(Effect.ACCESS_RETURNS, Topic.ENCRYPTION_KEY, writer.name)
+            yield Consequence(PlanEffect.ACCESS_RETURNS, PlanTopic.ENCRYPTION_KEY, writer.name)
 
 
-def _compare_settings(present: State, result: State) -> Iterator[Consequence]:
+def _compare_settings(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     if present.flags is None or result.flags is None:
         return
     for name, feature in features.BY_SETTING.items():
         now, then = present.flags.get(name), result.flags.get(name)
         differs = set(as_list(now)) != set(then) if isinstance(then, list) else now != then
-        if differs and (now or then) and feature.on_restore is OnRestore.REVERTS:
-            yield Consequence(Effect.REVERTED, Topic.SETTING, name)
+        if differs and (now or then) and feature.on_restore is RestoreEffect.REVERTS:
+            yield Consequence(PlanEffect.REVERTED, PlanTopic.SETTING, name)
 
 
-def _find_missing_features(present: State, result: State) -> Iterator[Consequence]:
+def _find_missing_features(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
     flags, release = result.flags or {}, result.release
     for topic, table, used in (
-        (Topic.SETTING, features.BY_SETTING, list(flags)),
-        (Topic.ADDON, features.BY_ADDON, as_list(flags.get("enable"))),
+        (PlanTopic.SETTING, features.BY_SETTING, list(flags)),
+        (PlanTopic.ADDON, features.BY_ADDON, as_list(flags.get("enable"))),
     ):
         missing = (name for name in used if name in table and table[name].is_missing_in(release))
-        yield from _name_each(Effect.UNSUPPORTED, topic, missing)
+        yield from _consequences_for(PlanEffect.UNSUPPORTED, topic, missing)
     if present.retired and features.RETIRED_CREDENTIALS.is_missing_in(release):
-        yield Consequence(Effect.PROTECTION_ENDS, Topic.RETIRED_CREDENTIALS)
+        yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.RETIRED_CREDENTIALS)
     if result.store and features.FENCES.is_missing_in(release):
-        namespaces = result.store.below(NAMESPACES)
+        namespaces = result.store.objects_with_prefix(NAMESPACES)
         if fenced := [name for name, each in namespaces.items() if fence.is_fenced(each.labels)]:
-            yield from _name_each(Effect.PROTECTION_ENDS, Topic.FENCE, fenced)
-            yield from _name_each(Effect.HAS_ACCESS, Topic.USER, result.store.users)
+            yield from _consequences_for(PlanEffect.PROTECTION_ENDS, PlanTopic.FENCE, fenced)
+            yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.USER, result.store.users)
 
 
-def _refuse_restore(plan: Plan, result: State, around: Surroundings) -> Iterator[Refusal]:
+def _restore_refusals(
+    plan: StepBackPlan, result: ClusterState, around: RestoreEnvironment
+) -> Iterator[Refusal]:
     if around.fills_unused_store:
-        yield Refusal(Reason.UNUSED_STORE)
+        yield Refusal(RefusalReason.UNUSED_STORE)
     if around.majority:
-        yield Refusal(Reason.OLD_MAJORITY, (around.majority,))
+        yield Refusal(RefusalReason.OLD_MAJORITY, (around.majority,))
     if around.other_authority:
-        yield Refusal(Reason.OTHER_AUTHORITY, tuple(around.other_authority))
+        yield Refusal(RefusalReason.OTHER_AUTHORITY, tuple(around.other_authority))
     etcd, keeps = around.etcd or TargetEtcd(), around.etcd_objects == "keep"
     if keeps and not etcd.is_same_cluster:
-        yield Refusal(Reason.NOTHING_TO_KEEP)
+        yield Refusal(RefusalReason.NOTHING_TO_KEEP)
     if etcd.is_foreign:
-        yield Refusal(Reason.FOREIGN_ETCD)
+        yield Refusal(RefusalReason.FOREIGN_ETCD)
     if etcd.serving:
-        yield Refusal(Reason.ETCD_IN_USE, tuple(etcd.serving))
-    if revived := plan.names(Effect.ACCESS_RETURNS, Topic.CREDENTIAL):
-        yield Refusal(Reason.RETIRED_CREDENTIALS, tuple(revived))
+        yield Refusal(RefusalReason.ETCD_IN_USE, tuple(etcd.serving))
+    if revived := plan.affected_names(PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL):
+        yield Refusal(RefusalReason.RETIRED_CREDENTIALS, tuple(revived))
     if not keeps:
-        yield from _refuse_filling(etcd, result, has_chosen=around.etcd_objects is not None)
-    elif unreadable := plan.names(Effect.UNREADABLE, Topic.OBJECT):
-        yield Refusal(Reason.MISSING_KEY, (unreadable[0], around.key_file))
+        yield from _etcd_overwrite_refusals(
+            etcd, result, has_chosen=around.etcd_objects is not None
+        )
+    elif unreadable := plan.affected_names(PlanEffect.UNREADABLE, PlanTopic.OBJECT):
+        yield Refusal(RefusalReason.MISSING_KEY, (unreadable[0], around.key_file))
 
 
-def _refuse_filling(etcd: TargetEtcd, result: State, *, has_chosen: bool) -> Iterator[Refusal]:
+def _etcd_overwrite_refusals(
+    etcd: TargetEtcd, result: ClusterState, *, has_chosen: bool
+) -> Iterator[Refusal]:
     now, then, room = etcd.store, result.store, etcd.room
     if now and then and not (has_chosen or etcd.is_foreign) and any(_compare_objects(now, then)):
-        yield Refusal(Reason.NEWER_ETCD)
+        yield Refusal(RefusalReason.NEWER_ETCD)
     if room.quota_bytes is not None and room.needed_bytes > room.quota_bytes:
-        yield Refusal(Reason.ETCD_TOO_SMALL, (str(room.needed_bytes), str(room.quota_bytes)))
+        yield Refusal(RefusalReason.ETCD_TOO_SMALL, (str(room.needed_bytes), str(room.quota_bytes)))
     if room.has_alarm:
-        yield Refusal(Reason.ETCD_ALARM)
+        yield Refusal(RefusalReason.ETCD_ALARM)
 
 
-def _refuse_release(plan: Plan, present: State, result: State) -> Iterator[Refusal]:
+def _release_refusals(
+    plan: StepBackPlan, present: ClusterState, result: ClusterState
+) -> Iterator[Refusal]:
     newer, older = present.release, result.release
     if newer and older and present.has_store and older.data_format < newer.data_format:
-        yield Refusal(Reason.DATA_FORMAT, (str(older), str(newer)))
-    if ENDPOINT in plan.names(Effect.UNSUPPORTED, Topic.SETTING):
-        yield Refusal(Reason.NO_ETCD_SUPPORT, (str(older),))
-    elif any(each.effect is Effect.UNSUPPORTED for each in plan.consequences):
-        yield Refusal(Reason.UNSUPPORTED_SETTINGS, (str(older),))
+        yield Refusal(RefusalReason.DATA_FORMAT, (str(older), str(newer)))
+    if ENDPOINT in plan.affected_names(PlanEffect.UNSUPPORTED, PlanTopic.SETTING):
+        yield Refusal(RefusalReason.NO_ETCD_SUPPORT, (str(older),))
+    elif any(each.effect is PlanEffect.UNSUPPORTED for each in plan.consequences):
+        yield Refusal(RefusalReason.UNSUPPORTED_SETTINGS, (str(older),))

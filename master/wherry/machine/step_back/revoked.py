@@ -59,18 +59,20 @@ def revocations(present: StoreState | None, saved: StoreState, *, keeps_keys: bo
 def _revoke_bindings(
     present: StoreState, saved: StoreState, removed: set[str]
 ) -> Iterator[tuple[str, StoredObject | None]]:
-    for name, binding in saved.below(BINDINGS).items():
+    for name, binding in saved.objects_with_prefix(BINDINGS).items():
         namespace, _, user = name.partition(_BINDING)
         if not user:
             continue
         key, actual = BINDINGS + name, present.objects.get(BINDINGS + name)
-        if user in removed or (actual is None and _has_kept(present, saved, namespace)):
+        if user in removed or (
+            actual is None and _namespace_still_exists(present, saved, namespace)
+        ):
             yield key, None
-        elif actual is not None and _rank(actual) < _rank(binding):
+        elif actual is not None and _role_rank(actual) < _role_rank(binding):
             yield key, actual
 
 
-def _has_kept(present: StoreState, saved: StoreState, namespace: str) -> bool:
+def _namespace_still_exists(present: StoreState, saved: StoreState, namespace: str) -> bool:
     """Tell whether the saved namespace still exists, and is not being deleted."""
     then, now = (each.objects.get(NAMESPACES + namespace) for each in (saved, present))
     if then is None or now is None or then.is_replaced_by(now):
@@ -78,7 +80,7 @@ def _has_kept(present: StoreState, saved: StoreState, namespace: str) -> bool:
     return not now.body.get("metadata", {}).get("deletionTimestamp")
 
 
-def _rank(binding: StoredObject) -> int:
+def _role_rank(binding: StoredObject) -> int:
     return _RANKS.get(binding.body.get("roleRef", {}).get("name", ""), len(_RANKS))
 
 

@@ -15,12 +15,18 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.objects import fence
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.machine.datastore.start import has_objects
-from wherry.machine.install.facts import Release
+from wherry.machine.datastore.start import has_store
+from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.step_back.plan import ENFORCE, Effect, Plan, Topic, plan_step_back
+from wherry.machine.step_back.plan import (
+    ENFORCE,
+    PlanEffect,
+    PlanTopic,
+    StepBackPlan,
+    plan_step_back,
+)
 from wherry.machine.step_back.present import read_installed_flags, read_machine, read_objects
-from wherry.machine.step_back.state import State, StoreState
+from wherry.machine.step_back.state import ClusterState, StoreState
 
 _PROBE: Final = {
     "apiVersion": "v1",
@@ -30,12 +36,12 @@ _PROBE: Final = {
 }
 
 
-def plan_rollback(directory: Path, older: Release) -> Plan:
+def plan_rollback(directory: Path, older: InstalledRelease) -> StepBackPlan:
     """Return what ends if the release `older` runs on `directory`."""
     machine, key_file = read_machine(directory)
     flags = read_installed_flags(directory) or machine.flags or {}
-    is_master = has_objects(directory)
-    present = State(
+    is_master = has_store(directory)
+    present = ClusterState(
         store=read_objects(directory, [key_file.encryption]) if is_master else StoreState(),
         # `cluster.yaml` still names etcd if the owner has removed the flags.
         flags={**flags, **read_masters(directory).datastore.flags},
@@ -44,14 +50,16 @@ def plan_rollback(directory: Path, older: Release) -> Plan:
     return plan_step_back(present, replace(present, release=older))
 
 
-def keep_pod_security(directory: Path, plan: Plan, say: Callable[[str], None]) -> None:
+def pin_pod_security_labels(
+    directory: Path, plan: StepBackPlan, say: Callable[[str], None]
+) -> None:
     """Give each namespace whose fence ends the label of the Pod Security level that it has now.
 
     A broken API server may be the reason for the rollback, so a failure is only reported.
     """
-    names = plan.names(Effect.PROTECTION_ENDS, Topic.FENCE)
+    names = plan.affected_names(PlanEffect.PROTECTION_ENDS, PlanTopic.FENCE)
 
-    async def label_all() -> None:
+    async def label_namespaces() -> None:
         async with RestApi(load(directory / "admin.kubeconfig")) as api:
             for name in names:
                 with suppress(NotFoundError):
@@ -61,7 +69,7 @@ def keep_pod_security(directory: Path, plan: Plan, say: Callable[[str], None]) -
     if not names:
         return
     try:
-        asyncio.run(label_all())
+        asyncio.run(label_namespaces())
     except (WherryError, OSError) as error:
         say(
             f"warning: fenced namespaces will admit privileged pods ({error}). After the rollback, "

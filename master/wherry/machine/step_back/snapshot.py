@@ -17,43 +17,48 @@ import msgspec
 
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.step_back import revoked
-from wherry.machine.step_back.plan import Plan, plan_step_back
-from wherry.machine.step_back.present import choose_present, read_copy, read_machine, read_member
-from wherry.machine.step_back.state import State, Surroundings
+from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
+from wherry.machine.step_back.present import (
+    choose_current_store,
+    read_machine,
+    read_member,
+    read_newest_store_copy,
+)
+from wherry.machine.step_back.state import ClusterState, RestoreEnvironment
 from wherry.machine.step_back.stores import Write, apply_writes, edit_store, summarize_state
-from wherry.store.tools.rebuild import Origin
+from wherry.store.tools.rebuild import SourceState
 
 _INDEXES_PER_WRITE: Final = 1 << 20
 
 
 def prepare_snapshot(
-    origin: Origin, cluster: str, store: Path, majority: str
-) -> tuple[Plan, Origin]:
+    origin: SourceState, cluster: str, store: Path, majority: str
+) -> tuple[StepBackPlan, SourceState]:
     """Return the plan of restoring `origin` to the directory `store`, and the origin to write.
 
     Args:
         origin: The snapshot's state, which gets the revocations.
         cluster: The snapshot's cluster id.
         store: An absolute path.
-        majority: As in `Surroundings`.
+        majority: As in `RestoreEnvironment`.
     """
     encryption = read_machine(store.parent)[1].encryption
     saved = summarize_state(origin.state, [encryption], cluster)
-    found = read_member(store, [encryption]) or read_copy(store, [encryption])
-    present = choose_present([found], saved)
+    found = read_member(store, [encryption]) or read_newest_store_copy(store, [encryption])
+    present = choose_current_store([found], saved)
     edits = revoked.revocations(present, saved, keeps_keys=True)
     gone = {**saved.retired, **(present.retired if present else {})}
     result, writes = edit_store(saved, edits, gone, encryption)
     apply_writes(origin.state, writes)
-    around = Surroundings(
+    around = RestoreEnvironment(
         majority=majority,
         fills_unused_store=store.name == "store" and bool(read_masters(store.parent).datastore),
         revoked=revoked.keys_to_report(edits),
     )
-    plan = plan_step_back(State(store=present), State(store=result), around)
-    return plan, replace(origin, index=origin.index + _index_step(writes))
+    plan = plan_step_back(ClusterState(store=present), ClusterState(store=result), around)
+    return plan, replace(origin, index=origin.index + _raft_index_increment(writes))
 
 
-def _index_step(writes: Sequence[Write]) -> int:
+def _raft_index_increment(writes: Sequence[Write]) -> int:
     checksum = zlib.crc32(b"".join(map(msgspec.msgpack.encode, writes)))
     return len(writes) * _INDEXES_PER_WRITE + checksum % _INDEXES_PER_WRITE

@@ -9,9 +9,9 @@ import orjson
 
 from wherry.api import Json
 from wherry.api.objects import fence
-from wherry.machine.install.facts import Release
+from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.settings.values import Values
-from wherry.machine.shared.settings import Encrypted
+from wherry.machine.shared.settings import EncryptionRule
 
 NAMESPACES: Final = "/registry/namespaces/"
 ACCOUNTS: Final = "/registry/serviceaccounts/"
@@ -106,14 +106,18 @@ class StoreState:
     retired: Mapping[str, str] = field(default_factory=dict)
     is_current: bool = True
 
-    def below(self, prefix: str) -> dict[str, StoredObject]:
+    def objects_with_prefix(self, prefix: str) -> dict[str, StoredObject]:
         """Return the objects whose key begins with `prefix`, by the rest of the key."""
         return {k.removeprefix(prefix): v for k, v in self.objects.items() if k.startswith(prefix)}
 
     @property
     def users(self) -> dict[str, StoredObject]:
         """Return the ServiceAccount of each user of `wherry user add`."""
-        return {name: account for name, account in self.below(USERS).items() if name != "default"}
+        return {
+            name: account
+            for name, account in self.objects_with_prefix(USERS).items()
+            if name != "default"
+        }
 
     def is_same_cluster(self, other: "StoreState") -> bool:
         """Tell this by the uid of `kube-system`, which outlasts restores and moves."""
@@ -122,7 +126,7 @@ class StoreState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class State:
+class ClusterState:
     """A cluster as one machine sees it. None stands for what cannot be read.
 
     Attributes:
@@ -139,14 +143,14 @@ class State:
     credentials: Mapping[str, str] = field(default_factory=dict)
     retired: Mapping[str, str] = field(default_factory=dict)
     static_tokens: Mapping[bytes, str] | None = None
-    encryption: Sequence[Encrypted] | None = None
+    encryption: Sequence[EncryptionRule] | None = None
     volumes: Sequence[str] = ()
-    release: Release | None = None
+    release: InstalledRelease | None = None
     has_store: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Room:
+class EtcdQuota:
     """etcd's quota and what a restore needs of it; `quota_bytes` is None if etcd does not tell."""
 
     needed_bytes: int = 0
@@ -169,11 +173,11 @@ class TargetEtcd:
     is_same_cluster: bool = False
     is_foreign: bool = False
     serving: Sequence[str] = ()
-    room: Room = Room()
+    room: EtcdQuota = EtcdQuota()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings:
+class RestoreEnvironment:
     """What a restore has found beside the two states.
 
     Attributes:

@@ -7,29 +7,29 @@ from functools import partial
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
 from wherry.machine.datastore.keys import LEFT
 from wherry.machine.step_back.revoked import Edits
 from wherry.machine.step_back.state import TRANSIENT, StoredObject, StoreState, summarize_object
 from wherry.store import retired
 from wherry.store.kv import DeleteRange, KeyValue, Put, Store
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.paging import pages
+from wherry.store.paging import iter_pages
 from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.archive import locate
-from wherry.store.tools.inspection import inspect, load, state_of
+from wherry.store.tools.archive import open_parent_directory
+from wherry.store.tools.inspection import inspect, load_snapshot, replay_to_state
 
 Write = Put | DeleteRange
 
 
 def live_keys(state: MvccState) -> Iterator[KeyValue]:
     """Yield the current version of each key."""
-    return filter(None, map(state.current, state.all_keys()))
+    return filter(None, map(state.current_version, state.all_keys()))
 
 
-def _decrypt(kv: KeyValue, encryptions: Sequence[Encryption]) -> bytes | None:
+def _decrypt(kv: KeyValue, encryptions: Sequence[EncryptionPolicy]) -> bytes | None:
     for encryption in encryptions:
         with suppress(ConfigError):
             return decode(encryption, kv).value
@@ -37,7 +37,7 @@ def _decrypt(kv: KeyValue, encryptions: Sequence[Encryption]) -> bytes | None:
 
 
 def _summarize_keys(
-    kvs: Iterable[KeyValue], encryptions: Sequence[Encryption]
+    kvs: Iterable[KeyValue], encryptions: Sequence[EncryptionPolicy]
 ) -> Iterator[tuple[str, StoredObject]]:
     for kv in kvs:
         if not kv.key.startswith(TRANSIENT):
@@ -46,33 +46,37 @@ def _summarize_keys(
 
 
 def summarize_state(
-    state: MvccState, encryptions: Sequence[Encryption], cluster: str, source: str = ""
+    state: MvccState, encryptions: Sequence[EncryptionPolicy], cluster: str, source: str = ""
 ) -> StoreState:
     """Return the summary of a state in memory, whose values any of `encryptions` may decrypt."""
     objects = dict(_summarize_keys(live_keys(state), encryptions))
-    listed = state.current(retired.KEY)
+    listed = state.current_version(retired.KEY)
     gone = retired.parse(listed.value) if listed else {}
     return StoreState(objects, source, cluster, state.revision, gone)
 
 
-def read_path(path: Path, encryptions: Sequence[Encryption]) -> StoreState:
+def read_path(path: Path, encryptions: Sequence[EncryptionPolicy]) -> StoreState:
     """Read a snapshot file or a member's directory.
 
     Raises:
         ConfigError: it is missing or damaged, or has never had the cluster's state.
     """
     if path.is_file():
-        header, state = load(*locate(path))
+        header, state = load_snapshot(*open_parent_directory(path))
         return summarize_state(state, encryptions, header.cluster, str(path))
     found = inspect(path)
-    if not found.usable or found.meta is None or not (state := state_of(found)[1]).live_count:
+    if (
+        not found.usable
+        or found.meta is None
+        or not (state := replay_to_state(found)[1]).live_key_count
+    ):
         raise CorruptError(f"{path} holds no usable store")
     return summarize_state(state, encryptions, found.meta.cluster, str(path))
 
 
 async def read_store(
     store: Store,
-    encryptions: Sequence[Encryption],
+    encryptions: Sequence[EncryptionPolicy],
     cluster: str,
     source: str,
     *,
@@ -80,7 +84,7 @@ async def read_store(
 ) -> StoreState:
     """Read a running store or an etcd; a `serializable` read needs no quorum."""
     objects, revision, newest = dict[str, StoredObject](), 0, (0, b"")
-    async for page in pages(partial(store.range, serializable=serializable), b"\0", b"\0"):
+    async for page in iter_pages(partial(store.range, serializable=serializable), b"\0", b"\0"):
         objects.update(_summarize_keys(page.kvs, encryptions))
         revision = page.revision
         newest = max([newest, *((kv.mod_revision, kv.key) for kv in page.kvs)])
@@ -89,7 +93,7 @@ async def read_store(
 
 
 def edit_store(
-    saved: StoreState, edits: Edits, gone: Mapping[str, str], encryption: Encryption
+    saved: StoreState, edits: Edits, gone: Mapping[str, str], encryption: EncryptionPolicy
 ) -> tuple[StoreState, list[Write]]:
     """Return `saved` with `edits` and the retired credentials `gone`, and the writes for that.
 
@@ -104,7 +108,7 @@ def edit_store(
         elif objects.pop(name, None):
             writes.append(DeleteRange(key))
     if gone != saved.retired:
-        writes.append(retired.put(dict(sorted(gone.items()))))
+        writes.append(retired.build_put_op(dict(sorted(gone.items()))))
     return replace(saved, objects=objects, retired=gone), writes
 
 
@@ -112,4 +116,4 @@ def apply_writes(state: MvccState, writes: Iterable[Write]) -> None:
     """Apply `writes` to a state that is about to be restored, and whose alarms end anyway."""
     state.alarms.clear()
     for write in writes:
-        state.apply(encode_command(transaction(NOBODY, (), [write], ())))
+        state.apply(encode_command(transaction_command(NOBODY, (), [write], ())))

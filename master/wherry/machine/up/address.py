@@ -53,7 +53,7 @@ def has_address(address: str) -> bool:
     return True
 
 
-async def end_at_new_address(address: str, directory: Path, apiservers: Sequence[str]) -> None:
+async def raise_on_address_change(address: str, directory: Path, apiservers: Sequence[str]) -> None:
     """Wait until the machine has lost `address` and has another one, then raise to restart.
 
     Raises:

@@ -10,11 +10,11 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.host.thread import HostError, HostThread
-from wherry.machine.masters.former import former_majority
+from wherry.machine.masters.former import former_quorum_message
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import Machine
-from wherry.pki.certificates import hosts
-from wherry.process.health import not_ready
+from wherry.machine.plan import MachineConfig
+from wherry.pki.certificates import certificate_hosts
+from wherry.process.health import probe_not_ready_reason
 from wherry.store.rpc.net import Network
 
 _PROBE_S: Final = 0.5
@@ -39,7 +39,7 @@ def parse_api_address(text: str) -> str:
         ) from error
 
 
-def check_api_address(machine: Machine) -> None:
+def check_api_address(machine: MachineConfig) -> None:
     """Refuse an `--api-address` that a master or cluster range has, or that ARP cannot announce.
 
     Raises:
@@ -71,29 +71,29 @@ def check_api_address(machine: Machine) -> None:
         raise ConfigError(f"{flag} is announced by ARP, which needs root: {error}") from error
 
 
-def check_certificate(machine: Machine) -> None:
+def check_certificate(machine: MachineConfig) -> None:
     """Refuse an API server certificate that lacks `--api-address` or an `--extra-bind-address`.
 
     Raises:
         ConfigError: names the command that makes a better one.
     """
-    path = machine.pki / "apiserver.crt"
+    path = machine.pki_directory / "apiserver.crt"
     flags = dict.fromkeys(machine.extra_addresses, "--extra-bind-address")
     if machine.api_address:
         flags[machine.api_address] = "--api-address"
     with suppress(OSError, ValueError):  # the API server says so
         for address, flag in flags.items():
-            if address not in hosts(path.read_bytes()):
+            if address not in certificate_hosts(path.read_bytes()):
                 raise ConfigError(
                     f"{flag}: {path} does not name {address}; run 'wherry init' "
                     f"again with --tls-san {address}, and copy the files here"
                 )
 
 
-class ApiAddress:
+class FloatingApiAddress:
     """Lets this master announce the floating `--api-address` while its API server is ready."""
 
-    def __init__(self, machine: Machine, clock: Clock, network: Network) -> None:
+    def __init__(self, machine: MachineConfig, clock: Clock, network: Network) -> None:
         from wherry.proxy.balancer.floating import FloatingAddress
 
         self._machine = machine
@@ -105,7 +105,7 @@ class ApiAddress:
         self._resigned = False
         self._host = HostThread()
         address = IPv4Address(machine.api_address)
-        self._floating = FloatingAddress(address, self._serves, self._host, clock)
+        self._floating = FloatingAddress(address, self._can_serve, self._host, clock)
 
     @property
     def problem(self) -> str | None:
@@ -122,7 +122,7 @@ class ApiAddress:
             "the interface ('ip address'), or choose another address"
         )
 
-    async def placed(self) -> None:
+    async def wait_until_announced(self) -> None:
         """Wait until some master announces `--api-address`, for at most ten seconds."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_PLACED_S):
@@ -133,20 +133,23 @@ class ApiAddress:
         with closing(self._host):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._floating.run())
-                tasks.create_task(self._watch_former())
+                tasks.create_task(self._watch_former_masters())
                 while True:
-                    if await not_ready(self._machine.ports["apiserver-health"]) is None:
+                    if (
+                        await probe_not_ready_reason(self._machine.ports["apiserver-health"])
+                        is None
+                    ):
                         self._ready_at = self._clock.monotonic()
                     await asyncio.sleep(_PROBE_S)
 
-    async def _watch_former(self) -> None:
+    async def _watch_former_masters(self) -> None:
         while True:
             with suppress(OSError, ConfigError):  # between two renames of a renewal
-                self._yields = await former_majority(self._machine.directory, self._network)
+                self._yields = await former_quorum_message(self._machine.directory, self._network)
             await asyncio.sleep(_FORMER_S)
 
     @contextmanager
-    def resigned(self) -> Iterator[None]:
+    def temporarily_resign(self) -> Iterator[None]:
         """Leave the address to another master meanwhile; without one, it stays here."""
         self._resigned = True
         try:
@@ -154,6 +157,6 @@ class ApiAddress:
         finally:
             self._resigned = False
 
-    def _serves(self) -> bool:
+    def _can_serve(self) -> bool:
         ready = self._clock.monotonic() - self._ready_at < _UNREADY_S
         return ready and not self._resigned and self._yields == ""

@@ -11,20 +11,20 @@ from wherry.api.objects import ObjectMeta, View
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.grpc_channel import RARE_PING_S
 from wherry.client.informer import Informer
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.certificates.renewal import Renewal
-from wherry.machine.disk import LatestWrite
-from wherry.machine.machine_file import doors
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.renewal import CertificateRenewer
+from wherry.machine.disk import RetriedWrite
+from wherry.machine.machine_file import grpc_endpoints
 from wherry.machine.masters.lists import (
-    write_lists,
+    write_address_files,
 )
 from wherry.machine.plan import (
-    Machine,
+    MachineConfig,
     agent_identity,
 )
-from wherry.pki.certificates import has_key, hosts
-from wherry.pki.node import LOCAL_NAMES, node_pairs
-from wherry.process.run import Runtime
+from wherry.pki.certificates import certificate_hosts, has_key
+from wherry.pki.node import LOCAL_NAMES, node_certificate_subjects
+from wherry.process.run import ProcessRuntime
 
 
 class _Address(View, frozen=True):
@@ -45,15 +45,18 @@ class Endpoints(View, frozen=True):
     subsets: tuple[_Subset, ...] = ()
 
 
-def settle_certificates(machine: Machine) -> None:
+def finish_interrupted_renewal(machine: MachineConfig) -> None:
     """Finish a renewal of the node's certificates that a crash interrupted.
 
     Raises:
         ConfigError: there are no certificates, or a pair is damaged.
     """
-    pairs, subjects = Pairs(machine.pki), node_pairs(machine.host.name, machine.host.address)
+    pairs, subjects = (
+        KeyPairFiles(machine.pki_directory),
+        node_certificate_subjects(machine.host.name, machine.host.address),
+    )
     for name in subjects:
-        pairs.settle(name)
+        pairs.finish_replacement(name)
     missing = [pairs.path(name, "crt") for name in subjects if not pairs.read(name)]
     if missing:
         raise ConfigError(
@@ -61,26 +64,28 @@ def settle_certificates(machine: Machine) -> None:
             "run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
     for name in subjects:
-        if not _is_pair(pairs.read(name), pairs.read(name, "key")):
+        if not _is_key_pair(pairs.read(name), pairs.read(name, "key")):
             raise ConfigError(
                 f"{pairs.path(name, 'crt')} and {name}.key are damaged or do not belong together: "
                 "run 'wherry join' again, which gets new ones"
             )
 
 
-def _is_pair(certificate: bytes, key: bytes) -> bool:
+def _is_key_pair(certificate: bytes, key: bytes) -> bool:
     try:
         return has_key(certificate, key)
     except ValueError:
         return False
 
 
-def why_not_certified(machine: Machine) -> str | None:
+def why_address_not_in_certificate(machine: MachineConfig) -> str | None:
     """Return a message if a worker's agent certificate lacks its current address, else None."""
     if not machine.is_worker or machine.host.address in LOCAL_NAMES:  # the API servers' own
         return None
     with contextlib.suppress(OSError, ValueError):
-        if machine.host.address not in hosts(Pairs(machine.pki).read(agent_identity(machine.host))):
+        if machine.host.address not in certificate_hosts(
+            KeyPairFiles(machine.pki_directory).read(agent_identity(machine.host))
+        ):
             if machine.detects_address:
                 return (
                     f"the node waits for a certificate for its new address {machine.host.address}"
@@ -92,11 +97,11 @@ def why_not_certified(machine: Machine) -> str | None:
     return None
 
 
-def connect_as_node(machine: Machine, rng: Random) -> GrpcApi:
+def connect_as_node(machine: MachineConfig, rng: Random) -> GrpcApi:
     """Return a client of the API servers with the agent's certificate."""
-    pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
+    pairs, agent = KeyPairFiles(machine.pki_directory), agent_identity(machine.host)
     return GrpcApi(
-        [f"file://{machine.api_servers}"],
+        [f"file://{machine.api_servers_file}"],
         ca=pairs.path("ca", "crt"),
         cert=pairs.path(agent, "crt"),
         key=pairs.path(agent, "key"),
@@ -105,12 +110,14 @@ def connect_as_node(machine: Machine, rng: Random) -> GrpcApi:
     )
 
 
-async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> None:
+async def maintain_node(
+    machine: MachineConfig, lists: RetriedWrite, runtime: ProcessRuntime
+) -> None:
     """Keep a node's certificates valid and its list of API servers current, as that node."""
-    pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
-    subjects = node_pairs(machine.host.name, machine.host.address)
+    pairs, agent = KeyPairFiles(machine.pki_directory), agent_identity(machine.host)
+    subjects = node_certificate_subjects(machine.host.name, machine.host.address)
     api = connect_as_node(machine, runtime.rng)
-    renewal = Renewal(
+    renewal = CertificateRenewer(
         pairs,
         subjects,
         api,
@@ -130,15 +137,21 @@ async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> N
         fields="metadata.name=kubernetes",
         rng=runtime.rng,
     )
-    port = int(machine.doors[0].rpartition(":")[2])
+    port = int(machine.grpc_endpoints[0].rpartition(":")[2])
 
-    def changed(_old: Endpoints | None, new: Endpoints | None) -> None:
+    def on_endpoints_changed(_old: Endpoints | None, new: Endpoints | None) -> None:
         subsets = new.subsets if new is not None else ()
         addresses = sorted({address.ip for subset in subsets for address in subset.addresses})
         if addresses:  # a master on loopback publishes none
-            lists.do(partial(write_lists, machine, doors(addresses, port, first=addresses[0])))
+            lists.try_write(
+                partial(
+                    write_address_files,
+                    machine,
+                    grpc_endpoints(addresses, port, first=addresses[0]),
+                )
+            )
 
-    masters.add_listener(changed)
+    masters.add_listener(on_endpoints_changed)
     try:
         async with asyncio.TaskGroup() as group:
             group.create_task(renewal.run())

@@ -6,7 +6,7 @@ The processes then share one copy (ADR 135). pyroute2 alone takes 9 MB in each o
 import importlib
 from typing import Final
 
-from wherry.machine.plan import Machine
+from wherry.machine.plan import MachineConfig
 
 _OF_MASTERS: Final = (
     "wherry.apiserver.access.authentication.authenticator",
@@ -16,7 +16,7 @@ _OF_MASTERS: Final = (
 _OF_NODES: Final = ("pyroute2",)
 
 
-def preload(machine: Machine) -> None:
+def preload(machine: MachineConfig) -> None:
     """Import what the processes of this machine have in common."""
     modules: list[str] = []
     if "master" in machine.roles:

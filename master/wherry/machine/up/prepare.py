@@ -13,39 +13,39 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
-from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.certificates.sockets import RenewedSockets
-from wherry.machine.certificates.watch import issue
+from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.sockets import CertificateReloadingNetwork
+from wherry.machine.certificates.watch import issue_certificates
 from wherry.machine.datastore.start import check_store, cluster_id
-from wherry.machine.disk import when_writable
-from wherry.machine.init import Cluster, parse_host
-from wherry.machine.layout import Host
+from wherry.machine.disk import retry_until_writable
+from wherry.machine.init import ClusterInitOptions, parse_host
+from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.former import former_majority
+from wherry.machine.masters.former import former_quorum_message
 from wherry.machine.masters.lists import (
     read_api_servers,
     read_masters,
-    write_lists,
+    write_address_files,
     write_masters,
 )
 from wherry.machine.masters.membership import known_masters
-from wherry.machine.own_name import own_name
+from wherry.machine.own_name import resolve_machine_name
 from wherry.machine.plan import (
     PORTS,
-    Machine,
+    MachineConfig,
 )
-from wherry.machine.ranges import Ranges
-from wherry.machine.shared.start import refuse_harm
+from wherry.machine.ranges import ClusterRanges
+from wherry.machine.shared.start import refuse_harmful_start
 from wherry.machine.up.api_address import check_api_address, check_certificate
-from wherry.machine.up.node import settle_certificates
+from wherry.machine.up.node import finish_interrupted_renewal
 from wherry.pki.tls import TlsFiles
 
 log = logging.getLogger(__name__)
 
 
-def own_host(name: str, address: str) -> Host:
-    """Return this machine's `Host` from `--name` (default: the host name) and `--address`.
+def own_host(name: str, address: str) -> ClusterHost:
+    """Return this machine's `ClusterHost` from `--name` (default: the host name) and `--address`.
 
     Raises:
         ConfigError: the name or the address cannot be used.
@@ -63,39 +63,47 @@ def own_host(name: str, address: str) -> Host:
         raise ConfigError(f"{error}; choose another --name") from error
 
 
-async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
+async def prepare_machine(
+    machine: MachineConfig, name: str, clock: Clock
+) -> tuple[MachineConfig, ClusterInitOptions | None]:
     """Check the machine and write the files that its processes need; wait while its disk is full.
 
     Returns:
         The machine as it is to run, and the arguments of `initialise` if it issues certificates.
     """
-    machine = await when_writable(machine.directory, partial(_checked, machine, name))
-    await refuse_harm(machine)
+    machine = await retry_until_writable(
+        machine.directory, partial(_run_start_checks, machine, name)
+    )
+    await refuse_harmful_start(machine)
     if machine.api_address:
-        network = RenewedSockets(TlsFiles.of(machine.directory, "apiserver"))
+        network = CertificateReloadingNetwork(TlsFiles.for_identity(machine.directory, "apiserver"))
         with contextlib.suppress(OSError, ConfigError):  # the certificate is made below
-            if await former_majority(machine.directory, network):
+            if await former_quorum_message(machine.directory, network):
                 machine = replace(machine, yields_address=True)
-    return await when_writable(machine.directory, partial(_write_files, machine, clock))
+    return await retry_until_writable(machine.directory, partial(_write_files, machine, clock))
 
 
-def _checked(machine: Machine, name: str) -> Machine:
+def _run_start_checks(machine: MachineConfig, name: str) -> MachineConfig:
     refuse_unusable(machine.directory)
     machine = _with_own_name(machine, name)
     if "master" in machine.roles and not machine.ephemeral:
         check_store(machine)
-    Pairs(machine.pki).settle("ca")  # a crash in `wherry rotate ca` may have split the pair
-    preflight.check(machine)
+    KeyPairFiles(machine.pki_directory).finish_replacement(
+        "ca"
+    )  # a crash in `wherry rotate ca` may have split the pair
+    preflight.run_preflight(machine)
     check_api_address(machine)
     if "proxy" in machine.disabled:
         log.warning("--disable proxy: Services and NetworkPolicies need another implementation")
     return machine
 
 
-def _write_files(machine: Machine, clock: Clock) -> tuple[Machine, Cluster | None]:
+def _write_files(
+    machine: MachineConfig, clock: Clock
+) -> tuple[MachineConfig, ClusterInitOptions | None]:
     cluster = None
     if "master" in machine.roles and machine.masters == (machine.host,):
-        cluster = Cluster(
+        cluster = ClusterInitOptions(
             machine.directory,
             machine.masters,
             (machine.host,),
@@ -105,57 +113,58 @@ def _write_files(machine: Machine, clock: Clock) -> tuple[Machine, Cluster | Non
             sans=(*machine.sans, *machine.extra_addresses, *filter(None, [machine.api_address])),
             api_address=machine.own_api_address,
         )
-        issue(cluster, clock.now())
+        issue_certificates(cluster, clock.now())
     elif machine.sans:
         raise ConfigError(
             "--tls-san: the certificate is not made here; give it to 'wherry init', which makes "
             "the certificates of several masters"
         )
-    machine = replace(_with_masters(machine), signs=(machine.pki / "ca.key").exists())
+    machine = replace(_with_masters(machine), signs=(machine.pki_directory / "ca.key").exists())
     if machine.is_worker:
-        settle_certificates(machine)
+        finish_interrupted_renewal(machine)
     if "master" in machine.roles:
-        machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for note in addons.notes(machine):
+        machine.manifests_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for note in addons.image_warnings(machine):
             log.warning("%s", note)
-        addons.write_manifests(machine.manifests, machine.addons)
-        addons.check_certificates(machine)
+        addons.write_manifests(machine.manifests_directory, machine.addons)
+        addons.ensure_addon_certificates(machine)
         check_certificate(machine)
-        made = ensure_front_proxy(machine.pki, now_s=clock.now())
+        made = ensure_front_proxy(machine.pki_directory, now_s=clock.now())
         machine = replace(machine, front_proxy=made, datastore_id=cluster_id(machine.directory))
     return machine, cluster
 
 
-def _with_own_name(machine: Machine, given: str) -> Machine:
+def _with_own_name(machine: MachineConfig, given: str) -> MachineConfig:
     master = "master" in machine.roles
     if machine.ephemeral or not (master or machine.is_worker):
         return machine
     was = machine.host
     host = replace(
-        was, name=own_name(machine.directory, given, was.name, was.address, master=master)
+        was,
+        name=resolve_machine_name(machine.directory, given, was.name, was.address, master=master),
     )
     return replace(
         machine, host=host, masters=tuple(host if m == was else m for m in machine.masters)
     )
 
 
-def _with_masters(machine: Machine) -> Machine:
+def _with_masters(machine: MachineConfig) -> MachineConfig:
     """Return `machine` with the masters from `cluster.yaml` added, and write the master lists."""
     if "master" not in machine.roles:
-        write_lists(machine, read_api_servers(machine))
+        write_address_files(machine, read_api_servers(machine))
         return machine
     if machine.ephemeral:
-        write_lists(machine)
+        write_address_files(machine)
         return machine
     known = known_masters(machine.masters, read_masters(machine.directory).masters)
     remember_masters(machine, known.masters)
     return replace(machine, masters=known.masters, joins=known.joins)
 
 
-def remember_masters(machine: Machine, masters: Sequence[Host]) -> None:
+def remember_masters(machine: MachineConfig, masters: Sequence[ClusterHost]) -> None:
     """Write the masters into `cluster.yaml` and into the lists that the processes read."""
     flags: dict[str, str | int] = {
-        **Ranges(pods=machine.cluster_cidr).flags,
+        **ClusterRanges(pods=machine.cluster_cidr).flags,
         "service-cidr": machine.service_cidr,
         "cluster-signing-duration": machine.signing_duration,
         **machine.datastore.flags,
@@ -165,13 +174,13 @@ def remember_masters(machine: Machine, masters: Sequence[Host]) -> None:
     if machine.ports != PORTS:
         flags["ports-from"] = min(machine.ports.values())
     write_masters(machine.directory, ClusterFile(tuple(masters), flags))
-    write_lists(replace(machine, masters=tuple(masters)))
+    write_address_files(replace(machine, masters=tuple(masters)))
 
 
 def discard_directory(directory: Path) -> None:
     """Remove a data directory, but not the files of volumes that are still mounted in it."""
-    from wherry.agent.storage.drivers.built_in import discard
+    from wherry.agent.storage.drivers.built_in import unmount_and_remove
     from wherry.agent.storage.mounts import LinuxMounter  # late: `up` stays small while it runs
 
     with contextlib.suppress(OSError):
-        discard(directory, LinuxMounter())
+        unmount_and_remove(directory, LinuxMounter())

@@ -46,7 +46,7 @@ async def set_unschedulable(
     """Set PodScheduled=False and `nominatedNodeName` in a pod's status, unless both are set."""
     meta, status = pod.pod.metadata, pod.pod.status
     new = Condition(type="PodScheduled", status="False", reason="Unschedulable", message=message)
-    conditions = _with(new, status.conditions, now)
+    conditions = _with_condition(new, status.conditions, now)
     if conditions is None and status.nominated_node_name == nominated:
         return
     patch: dict[str, Any] = {"nominatedNodeName": nominated or None}
@@ -59,7 +59,7 @@ async def set_unschedulable(
     await api.patch(POD, meta.name, orjson.dumps(body), meta.namespace, subresource="status")
 
 
-async def still_waits(api: Api, info: PodInfo) -> bool:
+async def is_still_unbound(api: Api, info: PodInfo) -> bool:
     """Tell whether a pod is still active and unbound, by a GET: the cache may be stale.
 
     Raises:
@@ -87,7 +87,7 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
     )
     while True:  # the agent may write conditions of its own meanwhile
         live = msgspec.json.decode(await api.get(POD, meta.name, meta.namespace), type=Pod)
-        conditions = _with(reason, live.status.conditions, now)
+        conditions = _with_condition(reason, live.status.conditions, now)
         if live.metadata.uid != meta.uid or conditions is None:
             break
         version = {"uid": meta.uid, "resourceVersion": live.metadata.resource_version}
@@ -100,7 +100,9 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
     await api.delete(POD, meta.name, meta.namespace, uid=meta.uid)
 
 
-def _with(new: Condition, conditions: Sequence[Condition], now: float) -> list[Any] | None:
+def _with_condition(
+    new: Condition, conditions: Sequence[Condition], now: float
+) -> list[Any] | None:
     """Return `conditions` with `new` set, as JSON; None if status and message are unchanged."""
     old = find(conditions, new.type)
     if old is not None and (old.status, old.message) == (new.status, new.message):

@@ -17,8 +17,8 @@ from wherry.api.errors import ConflictError, NotFoundError, StatusError, Unavail
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.client.api import Api
-from wherry.scheduler.binding.reservation import PreBindError, Writes
-from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.binding.reservation import PreBindError, PreBindStep
+from wherry.scheduler.cache.assumed import ClaimCaches
 
 _MAX_CALLS: Final = 32
 _RETRY_S: Final = 1.0
@@ -27,18 +27,18 @@ _RETRY_S: Final = 1.0
 class PreBinder:
     """Runs the PreBind writes of pods; `writers` holds the unfinished ones by pod uid."""
 
-    def __init__(self, api: Api, clock: Clock, claimable: Claimable) -> None:
+    def __init__(self, api: Api, clock: Clock, claimable: ClaimCaches) -> None:
         self.clock = clock
-        self.writers: dict[str, _Writer] = {}
+        self.writers: dict[str, _PreBindWriter] = {}
         self._api = api
         self._claimable = claimable
         self._calls = asyncio.Semaphore(_MAX_CALLS)
         self._waiting: dict[tuple[Kind, str], list[asyncio.Event]] = {}
 
-    def begin(self, uid: str, work: Sequence[Writes]) -> None:
+    def register_writes(self, uid: str, work: Sequence[PreBindStep]) -> None:
         """Register the writes that `run` will do for a pod."""
         if work:
-            self.writers[uid] = _Writer(self, work)
+            self.writers[uid] = _PreBindWriter(self, work)
 
     async def run(self, uid: str) -> None:
         """Run the PreBind writes of the pod `uid`, then drop the objects assumed for the pod.
@@ -62,12 +62,12 @@ class PreBinder:
             writer.abandoned = why
             writer.wake.set()
 
-    def changed(self, kind: Kind, key: str) -> None:
+    def notify_changed(self, kind: Kind, key: str) -> None:
         """Wake the PreBind writers that wait for a change of the object `key` of `kind`."""
         for wake in self._waiting.get((kind, key), ()):
             wake.set()
 
-    async def wait(self, wake: asyncio.Event, *objects: tuple[Kind, str]) -> None:
+    async def wait_for_change(self, wake: asyncio.Event, *objects: tuple[Kind, str]) -> None:
         """Wait until `wake` is set; a change of any of `objects`, as (kind, key), sets it."""
         wake.clear()
         for each in objects:
@@ -99,14 +99,14 @@ class PreBinder:
                 await asyncio.sleep(_RETRY_S)
         seen = self._claimable.caches[kind].watched.get(meta.key)
         if seen is not None and seen.metadata.resource_version == meta.resource_version:
-            await self.wait(asyncio.Event(), (kind, meta.key))
+            await self.wait_for_change(asyncio.Event(), (kind, meta.key))
         return written
 
 
 @dataclass(slots=True)
-class _Writer:
+class _PreBindWriter:
     binder: PreBinder
-    work: Sequence[Writes]
+    work: Sequence[PreBindStep]
     abandoned: str = ""
     wake: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -117,17 +117,17 @@ class _Writer:
     async def patch(
         self, kind: Kind, meta: ObjectMeta, body: dict[str, Any], subresource: str = ""
     ) -> bool:
-        self._check()
+        self._raise_if_abandoned()
         guard = {**body.get("metadata", {}), "resourceVersion": meta.resource_version}
         guarded = orjson.dumps({**body, "metadata": guard})
         return await self.binder.patch(kind, meta, guarded, subresource)
 
-    async def changed(self, *objects: tuple[Kind, str]) -> None:
-        self._check()
-        await self.binder.wait(self.wake, *objects)
-        self._check()
+    async def wait_for_change(self, *objects: tuple[Kind, str]) -> None:
+        self._raise_if_abandoned()
+        await self.binder.wait_for_change(self.wake, *objects)
+        self._raise_if_abandoned()
 
-    async def perform(self, writes: Writes) -> None:
+    async def perform(self, writes: PreBindStep) -> None:
         try:
             async with asyncio.timeout(writes.timeout_s):
                 await writes.run(self)
@@ -135,6 +135,6 @@ class _Writer:
             why = str(error) or "context deadline exceeded"
             raise PreBindError(f'running PreBind plugin "{writes.plugin}": {why}') from error
 
-    def _check(self) -> None:
+    def _raise_if_abandoned(self) -> None:
         if self.abandoned:
             raise PreBindError(self.abandoned)

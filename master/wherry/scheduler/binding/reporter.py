@@ -12,7 +12,7 @@ from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import POD
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.scheduler.binding.binder import evict, set_unschedulable, still_waits
+from wherry.scheduler.binding.binder import evict, is_still_unbound, set_unschedulable
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.preemption import Preemption
@@ -22,7 +22,7 @@ _VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for high
 
 
 @dataclass(frozen=True, slots=True)
-class Pending:
+class PendingReason:
     """An unschedulable pod's message; `room` is a Preemption, or the reason why none helps."""
 
     message: str
@@ -35,7 +35,7 @@ class Pending:
         return f"{self.message} preemption: {reason}" if reason else self.message
 
 
-class Reporter:
+class SchedulingReporter:
     """Reports pending pods and evicts victims; `events` has a recorder for each scheduler name."""
 
     def __init__(
@@ -46,18 +46,20 @@ class Reporter:
         self._events = events
         self._nominations = nominations
 
-    def event(self, about: PodInfo, type_: str, reason: str, message: str, by: str = "") -> None:
+    def record_event(
+        self, about: PodInfo, type_: str, reason: str, message: str, by: str = ""
+    ) -> None:
         """Record an Event on the pod `about`, from the scheduler `by` or else the pod's own."""
         events = self._events[by or about.pod.spec.scheduler_name]
-        events.event(_reference(about), type_, reason, message)
+        events.event(_pod_reference(about), type_, reason, message)
 
-    async def tell(self, info: PodInfo, pending: Pending) -> bool:
+    async def report_unschedulable(self, info: PodInfo, pending: PendingReason) -> bool:
         """Report an unschedulable pod in an Event and its status, and evict any victims.
 
         Return False if a planned preemption was not carried out.
         """
         message = pending.text
-        self.event(info, "Warning", "FailedScheduling", message)
+        self.record_event(info, "Warning", "FailedScheduling", message)
         nominated = self._nominations.node_of(info.uid)
         try:
             await set_unschedulable(
@@ -65,9 +67,11 @@ class Reporter:
             )
         except (StatusError, UnavailableError) as error:
             log.debug("%s: condition not written: %s", info.key, error)
-        return not isinstance(pending.room, Preemption) or await self._evict(info, pending.room)
+        return not isinstance(pending.room, Preemption) or await self._evict_victims(
+            info, pending.room
+        )
 
-    async def _evict(self, info: PodInfo, room: Preemption) -> bool:
+    async def _evict_victims(self, info: PodInfo, room: Preemption) -> bool:
         """Evict the preemption victims in `room` for the pod `info`.
 
         Return False and drop the nomination if an eviction fails, or if the API server does not
@@ -75,7 +79,7 @@ class Reporter:
         """
         name = info.pod.spec.scheduler_name
         try:
-            waits = await still_waits(self._api, info)
+            waits = await is_still_unbound(self._api, info)
         except (StatusError, UnavailableError) as error:
             log.info("%s: nothing evicted: %s", info.key, error)
             waits = False
@@ -93,11 +97,11 @@ class Reporter:
                 return False
             _VICTIMS.inc()
             message = f"Preempted by pod {info.uid} on node {room.node}"
-            self.event(victim, "Normal", "Preempted", message, by=name)
+            self.record_event(victim, "Normal", "Preempted", message, by=name)
         return True
 
 
-def _reference(info: PodInfo) -> dict[str, str]:
+def _pod_reference(info: PodInfo) -> dict[str, str]:
     meta = info.pod.metadata
     return {
         "apiVersion": POD.api_version,

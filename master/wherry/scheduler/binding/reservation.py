@@ -15,7 +15,7 @@ class PreBindError(WherryError):
     """The pod cannot go to the chosen node after all; the scheduler has to decide again."""
 
 
-class Writer(Protocol):
+class PreBindWriter(Protocol):
     """The interface through which a plugin patches and watches objects in a pod's PreBind."""
 
     @property
@@ -32,15 +32,15 @@ class Writer(Protocol):
         """
         ...
 
-    async def changed(self, *objects: tuple[Kind, str]) -> None:
+    async def wait_for_change(self, *objects: tuple[Kind, str]) -> None:
         """Wait until the watch shows a change of any of these objects, by kind and key."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
-class Writes:
+class PreBindStep:
     """One plugin's PreBind step for one pod; `run` raises `PreBindError` to give up."""
 
     plugin: str
-    run: Callable[[Writer], Awaitable[None]]
+    run: Callable[[PreBindWriter], Awaitable[None]]
     timeout_s: float = BIND_TIMEOUT_S

@@ -42,7 +42,7 @@ class AssumeCache(Generic[T]):
             return self.watched.values()
         return (obj for key in self.watched if (obj := self.get(key)) is not None)
 
-    def derived(self, compute: Callable[[Iterable[T]], R]) -> R:
+    def memoize_derived(self, compute: Callable[[Iterable[T]], R]) -> R:
         """Return `compute(self.values())`, memoized until the cache changes."""
         if compute not in self._derived:
             self._derived[compute] = compute(self.values())
@@ -72,7 +72,7 @@ class AssumeCache(Generic[T]):
                 del self._assumed[key]
 
 
-class Claimable:
+class ClaimCaches:
     """The scheduler's caches of storage and DRA objects, one for each kind.
 
     `claim_users` counts the bound and assumed pods that use each PersistentVolumeClaim.
@@ -81,18 +81,18 @@ class Claimable:
     def __init__(self) -> None:
         self.caches: dict[Kind, AssumeCache[Any]] = {}
         self.claim_users: Counter[str] = Counter()
-        self.claims = self._add(kinds.PERSISTENT_VOLUME_CLAIM, storage.PersistentVolumeClaim)
-        self.volumes = self._add(kinds.PERSISTENT_VOLUME, storage.PersistentVolume)
-        self.storage_classes = self._add(kinds.STORAGE_CLASS, storage.StorageClass)
-        self.csi_drivers = self._add(kinds.CSI_DRIVER, csi.CSIDriver)
-        self.csi_nodes = self._add(kinds.CSI_NODE, csi.CSINode)
-        self.capacities = self._add(kinds.CSI_STORAGE_CAPACITY, csi.CSIStorageCapacity)
-        self.attachments = self._add(kinds.VOLUME_ATTACHMENT, csi.VolumeAttachment)
-        self.resource_claims = self._add(kinds.RESOURCE_CLAIM, ResourceClaim)
-        self.device_classes = self._add(kinds.DEVICE_CLASS, DeviceClass)
-        self.slices = self._add(kinds.RESOURCE_SLICE, ResourceSlice)
+        self.claims = self._add_cache(kinds.PERSISTENT_VOLUME_CLAIM, storage.PersistentVolumeClaim)
+        self.volumes = self._add_cache(kinds.PERSISTENT_VOLUME, storage.PersistentVolume)
+        self.storage_classes = self._add_cache(kinds.STORAGE_CLASS, storage.StorageClass)
+        self.csi_drivers = self._add_cache(kinds.CSI_DRIVER, csi.CSIDriver)
+        self.csi_nodes = self._add_cache(kinds.CSI_NODE, csi.CSINode)
+        self.capacities = self._add_cache(kinds.CSI_STORAGE_CAPACITY, csi.CSIStorageCapacity)
+        self.attachments = self._add_cache(kinds.VOLUME_ATTACHMENT, csi.VolumeAttachment)
+        self.resource_claims = self._add_cache(kinds.RESOURCE_CLAIM, ResourceClaim)
+        self.device_classes = self._add_cache(kinds.DEVICE_CLASS, DeviceClass)
+        self.slices = self._add_cache(kinds.RESOURCE_SLICE, ResourceSlice)
 
-    def _add(self, kind: Kind, view: type[T]) -> AssumeCache[T]:
+    def _add_cache(self, kind: Kind, view: type[T]) -> AssumeCache[T]:
         cache = self.caches[kind] = AssumeCache(kind, view)
         return cache
 
@@ -101,7 +101,7 @@ class Claimable:
         claim = self.claims.get(claim_key)
         return None if claim is None else self.volumes.get(claim.spec.volume_name)
 
-    def count_user(self, claim_keys: Iterable[str], sign: int) -> None:
+    def adjust_user_count(self, claim_keys: Iterable[str], sign: int) -> None:
         """Add `sign`, 1 or -1, to the number of pods that use each of these claims."""
         for key in claim_keys:
             self.claim_users[key] += sign

@@ -5,7 +5,7 @@ the next decision does not give the same room away twice. The watch confirms it;
 that fails is forgotten. Decisions run between two changes, never during one, so what they
 see is one consistent snapshot without a copy.
 
-Pods are also counted by `Group` (equal namespace, controller and labels), so an affinity or spread
+Pods are also counted by `PodGroupKey` (equal namespace, controller and labels), so an affinity or spread
 rule about a thousand replicas looks at one group and its nodes, not at a thousand pods.
 """
 
@@ -15,10 +15,17 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from wherry.api.objects import Service
-from wherry.scheduler.affinity import AffinityTerm, Wish
-from wherry.scheduler.cache.assumed import Claimable
-from wherry.scheduler.cache.node_info import Group, NodeInfo, PodInfo
-from wherry.scheduler.cache.node_set import NodeSet, Partition, move, partition, set_of, span
+from wherry.scheduler.affinity import AffinityTerm, WeightedAffinityTerm
+from wherry.scheduler.cache.assumed import ClaimCaches
+from wherry.scheduler.cache.node_info import NodeInfo, PodGroupKey, PodInfo
+from wherry.scheduler.cache.node_set import (
+    NodeSet,
+    Partition,
+    from_positions,
+    move_node,
+    partition,
+    position_range,
+)
 from wherry.scheduler.framework import ClusterEvent
 from wherry.scheduler.views import ContainerImage, Node
 
@@ -29,8 +36,8 @@ _MAX_LABELS = 1024
 """Keys of node labels that are indexed at once; pods may name any number."""
 
 
-class Cache:
-    """The scheduler's indexed view of nodes and their pods; implements `framework.Cluster`."""
+class SchedulerCache:
+    """The scheduler's indexed view of nodes and their pods; implements `framework.ClusterView`."""
 
     def __init__(self) -> None:
         self._infos: dict[str, NodeInfo] = {}
@@ -41,15 +48,15 @@ class Cache:
         self.order = 0
         self.revision = 0
         self._where: dict[str, str] = {}
-        self._groups: dict[str, Counts[Group]] = {}
-        self._controlled: dict[str, Counts[Group]] = {}
-        self._counts: dict[Group, dict[str, Counter[str]]] = {}
+        self._groups: dict[str, Counts[PodGroupKey]] = {}
+        self._controlled: dict[str, Counts[PodGroupKey]] = {}
+        self._counts: dict[PodGroupKey, dict[str, Counter[str]]] = {}
         self._apart: Counts[AffinityTerm] = {}
-        self._draws: Counts[Wish] = {}
+        self._draws: Counts[WeightedAffinityTerm] = {}
         self._domains: dict[str, dict[str, str]] = {}
         self._labelled: dict[str, NodeSet] = {}
         self._by_label: dict[str, Partition[str]] = {}
-        self._by_count: dict[Group, dict[int, NodeSet]] = {}
+        self._by_count: dict[PodGroupKey, dict[int, NodeSet]] = {}
         self._by_image_size: dict[str, Partition[int]] = {}
         self.cordoned: set[str] = set()
         self.hard_tainted: set[str] = set()
@@ -57,7 +64,7 @@ class Cache:
         self._images: dict[str, dict[str, int]] = {}
         self._services: dict[str, dict[str, Service]] = {}
         self._namespaces: dict[str, Mapping[str, str]] = {}
-        self.claimable = Claimable()
+        self.claimable = ClaimCaches()
 
     # -- reading ------------------------------------------------------------------
 
@@ -71,7 +78,7 @@ class Cache:
                 nodes |= 1 << self.positions[name]
         return nodes
 
-    def _changed(self, name: str) -> None:
+    def _mark_changed(self, name: str) -> None:
         self.revision += 1
         self._revisions.pop(name, None)
         self._revisions[name] = self.revision  # the latest is last
@@ -81,7 +88,7 @@ class Cache:
         info = self._infos.get(name)
         return info if info is not None and info.node is not None else None
 
-    def domains(self, key: str) -> Mapping[str, str]:
+    def topology_domains(self, key: str) -> Mapping[str, str]:
         """Return the value of a node label for each node that has it, by node name."""
         known = self._domains.get(key)
         if known is None:
@@ -95,49 +102,53 @@ class Cache:
             }
         return known
 
-    def labelled(self, key: str) -> NodeSet:
+    def nodes_with_label(self, key: str) -> NodeSet:
         """Return the set of nodes that have the label `key`."""
         if key not in self._labelled:
-            self._labelled[key] = set_of(self.positions[name] for name in self.domains(key))
+            self._labelled[key] = from_positions(
+                self.positions[name] for name in self.topology_domains(key)
+            )
         return self._labelled[key]
 
-    def by_label(self, key: str) -> Partition[str]:
+    def nodes_by_label_value(self, key: str) -> Partition[str]:
         """Map each value of the node label `key` to the set of nodes with that value."""
         if key not in self._by_label:
-            self._by_label[key] = self._partition(self.domains(key))
+            self._by_label[key] = self._partition_nodes(self.topology_domains(key))
         return self._by_label[key]
 
-    def by_count(self, group: Group) -> Partition[int]:
+    def nodes_by_pod_count(self, group: PodGroupKey) -> Partition[int]:
         """Group all nodes by how many pods of `group` they run; `group` must have a pod."""
         if group not in self._by_count:
-            self._by_count[group] = self._by_number(self._groups[group.namespace][group])
+            self._by_count[group] = self._partition_with_zero(self._groups[group.namespace][group])
         return self._by_count[group]
 
-    def by_image_size(self, image: str) -> Partition[int]:
+    def nodes_by_image_size(self, image: str) -> Partition[int]:
         """Group all nodes by the size of `image` on them in bytes, 0 where it is missing."""
         if image not in self._images:  # not remembered: pods may name any number of images
-            return self._by_number({})
+            return self._partition_with_zero({})
         if image not in self._by_image_size:
-            self._by_image_size[image] = self._by_number(self.image_sizes(image))
+            self._by_image_size[image] = self._partition_with_zero(self.image_sizes(image))
         return self._by_image_size[image]
 
-    def _partition(self, values: Mapping[str, K]) -> dict[K, NodeSet]:
+    def _partition_nodes(self, values: Mapping[str, K]) -> dict[K, NodeSet]:
         at = self.positions
         return partition((at[name], value) for name, value in values.items() if name in at)
 
-    def _by_number(self, numbers: Mapping[str, int]) -> dict[int, NodeSet]:
-        parts = self._partition(numbers)
-        if others := span(0, len(self.nodes)) - sum(parts.values()):
+    def _partition_with_zero(self, numbers: Mapping[str, int]) -> dict[int, NodeSet]:
+        parts = self._partition_nodes(numbers)
+        if others := position_range(0, len(self.nodes)) - sum(parts.values()):
             parts[0] = parts.get(0, 0) | others
         return parts
 
-    def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
+    def pod_counts_by_group(
+        self, namespace: str, controller_uid: str = ""
+    ) -> Mapping[PodGroupKey, Mapping[str, int]]:
         """Return pod counts by group and node name, for a namespace or `controller_uid`."""
         if controller_uid:
             return self._controlled.get(controller_uid, {})
         return self._groups.get(namespace, {})
 
-    def counts(self, group: Group, key: str) -> Mapping[str, int]:
+    def pod_counts_by_domain(self, group: PodGroupKey, key: str) -> Mapping[str, int]:
         """Return how many pods of a group are on nodes with each value of a node label."""
         by_key = self._counts.setdefault(group, {})
         known = by_key.get(key)
@@ -145,10 +156,10 @@ class Cache:
             known = by_key[key] = self._count_domains(group, key)
         return known
 
-    def _count_domains(self, group: Group, key: str) -> Counter[str]:
-        domains = self.domains(key)
+    def _count_domains(self, group: PodGroupKey, key: str) -> Counter[str]:
+        domains = self.topology_domains(key)
         counts: Counter[str] = Counter()
-        for name, count in self.groups(group.namespace).get(group, {}).items():
+        for name, count in self.pod_counts_by_group(group.namespace).get(group, {}).items():
             if name in domains:
                 counts[domains[name]] += count
         return counts
@@ -163,12 +174,12 @@ class Cache:
         return self._namespaces.get(namespace, {})
 
     @property
-    def keeping_apart(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
+    def anti_affinity_terms(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
         """The required anti-affinity terms of placed pods, with pod counts by node name."""
         return self._apart
 
     @property
-    def drawing(self) -> Mapping[Wish, Mapping[str, int]]:
+    def scored_affinity_terms(self) -> Mapping[WeightedAffinityTerm, Mapping[str, int]]:
         """The scored (anti-)affinity terms of placed pods, with pod counts by node name."""
         return self._draws
 
@@ -176,7 +187,7 @@ class Cache:
         """Return the size of an image in bytes on each node that has it."""
         return self._images.get(image, {})
 
-    def services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
+    def matching_services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
         """Return the Services in `namespace` whose selector matches a pod's `labels`."""
         return [
             service
@@ -201,8 +212,8 @@ class Cache:
         info = self._infos.setdefault(name, NodeInfo(name))
         old = info.node
         info.set_node(node)
-        self._changed(name)
-        self._mark(info)
+        self._mark_changed(name)
+        self._update_taint_sets(info)
         had = old.status.images if old is not None else ()
         if had != node.status.images:
             self._set_images(name, had, node.status.images)
@@ -229,7 +240,7 @@ class Cache:
             return
         self._set_images(name, info.node.status.images, ())
         info.set_node(None)
-        self._mark(info)
+        self._update_taint_sets(info)
         self.nodes.remove(info)
         self.names.remove(name)
         self.positions = {other.name: n for n, other in enumerate(self.nodes)}
@@ -245,7 +256,7 @@ class Cache:
         self._by_image_size.clear()
         self._counts.clear()
 
-    def _mark(self, info: NodeInfo) -> None:
+    def _update_taint_sets(self, info: NodeInfo) -> None:
         """Update a node's membership in the sets of cordoned and tainted nodes.
 
         Plugins skip their work while these sets are empty.
@@ -303,8 +314,8 @@ class Cache:
         if node not in self._infos:
             self._infos[node] = NodeInfo(node)
         self._infos[node].add(pod)
-        self._changed(node)
-        self._count(pod, node, 1)
+        self._mark_changed(node)
+        self._update_pod_counts(pod, node, 1)
 
     def remove_pod(self, uid: str) -> PodInfo | None:
         """Take a pod off its node, if it was on one, and return it."""
@@ -314,13 +325,13 @@ class Cache:
         info = self._infos[name]
         pod = info.pods[uid]
         info.remove(uid)
-        self._changed(name)
+        self._mark_changed(name)
         self._drop_if_empty(info)
-        self._count(pod, name, -1)
+        self._update_pod_counts(pod, name, -1)
         return pod
 
     @contextmanager
-    def supposing(self, pods: Sequence[tuple[PodInfo, str]]) -> Iterator[None]:
+    def with_assumed_pods(self, pods: Sequence[tuple[PodInfo, str]]) -> Iterator[None]:
         """Place unbound `pods`, given as (pod, node name), in the cache during the block."""
         for pod, node in pods:
             self.set_pod(pod, node)
@@ -330,14 +341,14 @@ class Cache:
             for pod, _ in pods:
                 self.remove_pod(pod.uid)
 
-    def _count(self, pod: PodInfo, node: str, sign: int) -> None:
+    def _update_pod_counts(self, pod: PodInfo, node: str, sign: int) -> None:
         group = pod.group
         for index, key in (
             (self._groups, group.namespace),
             (self._controlled, group.controller_uid),
         ):
             groups = index.setdefault(key, {})
-            _tally(groups, group, node, sign)
+            _adjust_count(groups, group, node, sign)
             if not groups:
                 del index[key]
         if group not in self._groups.get(group.namespace, {}):
@@ -345,18 +356,18 @@ class Cache:
             self._by_count.pop(group, None)
         elif group in self._by_count and node in self.positions:
             count = self._groups[group.namespace][group].get(node, 0)
-            move(self._by_count[group], self.positions[node], count - sign, count)
+            move_node(self._by_count[group], self.positions[node], count - sign, count)
         for key, counts in self._counts.get(group, {}).items():
-            domain = self.domains(key).get(node)
+            domain = self.topology_domains(key).get(node)
             if domain is not None:
                 counts[domain] += sign
                 if not counts[domain]:
                     del counts[domain]
-        self.claimable.count_user(pod.claims, sign)
+        self.claimable.adjust_user_count(pod.claims, sign)
         for term in pod.terms.apart:
-            _tally(self._apart, term, node, sign)
+            _adjust_count(self._apart, term, node, sign)
         for wish in pod.terms.draws:
-            _tally(self._draws, wish, node, sign)
+            _adjust_count(self._draws, wish, node, sign)
 
     def _drop_if_empty(self, info: NodeInfo) -> None:
         if info.node is None and not info.pods:
@@ -365,7 +376,7 @@ class Cache:
 
     def check_invariants(self) -> None:
         """Recount the cache's sums and indexes; raise AssertionError if any differs."""
-        fresh = Cache()
+        fresh = SchedulerCache()
         for info in self._infos.values():
             info.check_invariants()
             for pod in info.pods.values():
@@ -383,7 +394,7 @@ class Cache:
                 if have != fresh_counts:
                     raise AssertionError(f"{group} by {key} is {have}, recounted {fresh_counts}")
         for group, parts in self._by_count.items():
-            if parts != self._by_number(self._groups[group.namespace][group]):
+            if parts != self._partition_with_zero(self._groups[group.namespace][group]):
                 raise AssertionError(f"nodes by count of {group} are {parts}")
         if self.positions != {info.name: n for n, info in enumerate(self.nodes)}:
             raise AssertionError(f"positions are {self.positions}")
@@ -392,7 +403,7 @@ class Cache:
             raise AssertionError(f"node list is {listed}")
 
 
-def _tally(counts: Counts[K], key: K, node: str, sign: int) -> None:
+def _adjust_count(counts: Counts[K], key: K, node: str, sign: int) -> None:
     """Add `sign` to `counts[key][node]`, and delete entries that become zero or empty."""
     nodes = counts.setdefault(key, {})
     if count := nodes.get(node, 0) + sign:

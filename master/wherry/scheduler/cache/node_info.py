@@ -11,20 +11,20 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from wherry.api.objects import Taint
-from wherry.scheduler.affinity import PodTerms, terms_of
+from wherry.scheduler.affinity import PodTerms, compile_pod_terms
 from wherry.scheduler.cache.resource import (
     Resources,
+    parse_resource_list,
     requests_of,
-    resources_of,
     scored_requests,
-    while_resizing,
+    spec_during_resize,
 )
 from wherry.scheduler.views import Node, Pod
 
 _ANY_ADDRESS: Final = frozenset(("", "0.0.0.0", "::"))  # noqa: S104  # compared, not bound
 
 
-class Group(NamedTuple):
+class PodGroupKey(NamedTuple):
     """The key shared by pods with the same namespace, controller and labels.
 
     Terminating pods form separate groups, because topology spreading ignores them and anti-affinity
@@ -56,16 +56,16 @@ class PodInfo:
     scored_millicores: int
     scored_bytes: int
     ports: tuple[HostPort, ...]
-    group: Group
+    group: PodGroupKey
     terms: PodTerms
     priority: int
     claims: tuple[str, ...]
     resizing: bool
 
     @staticmethod
-    def of(pod: Pod) -> "PodInfo":
+    def from_pod(pod: Pod) -> "PodInfo":
         """Build the PodInfo of a pod: its requests, host ports, affinity terms and claims."""
-        resized = while_resizing(pod) if pod.status.container_statuses else None
+        resized = spec_during_resize(pod) if pod.status.container_statuses else None
         meta, spec = pod.metadata, resized or pod.spec
         millicores, memory = scored_requests(spec)
         controller = meta.controller
@@ -77,20 +77,20 @@ class PodInfo:
             scored_millicores=millicores,
             scored_bytes=memory,
             ports=_host_ports(pod),
-            group=Group(
+            group=PodGroupKey(
                 meta.namespace,
                 controller.uid if controller is not None else "",
                 frozenset(meta.labels.items()),
                 meta.deleting,
             ),
-            terms=terms_of(spec.affinity, meta.namespace),
+            terms=compile_pod_terms(spec.affinity, meta.namespace),
             priority=spec.priority or 0,
             claims=pod.claim_keys,
             resizing=resized is not None,
         )
 
 
-def counts_else(old: Pod, new: Pod) -> bool:
+def update_affects_cache(old: Pod, new: Pod) -> bool:
     """Tell whether an update of a bound or assumed pod affects the scheduler's cache.
 
     It does if labels, owners, the terminating state, or the spec apart from `nodeName` differ.
@@ -161,7 +161,7 @@ class NodeInfo:
         taints = node.spec.taints if node is not None else []
         self.hard_taints = tuple(t for t in taints if t.effect in ("NoSchedule", "NoExecute"))
         self.soft_taints = tuple(t for t in taints if t.effect == "PreferNoSchedule")
-        self.allocatable = resources_of(node.status.allocatable if node is not None else {})
+        self.allocatable = parse_resource_list(node.status.allocatable if node is not None else {})
 
     def requested(self, name: str) -> int:
         """Return the sum of the node's pods' requests for one resource."""
@@ -178,13 +178,13 @@ class NodeInfo:
     def add(self, pod: PodInfo) -> None:
         """Add a pod, and add its requests and host ports to the node's totals."""
         self.pods[pod.uid] = pod
-        self._count(pod, 1)
+        self._update_totals(pod, 1)
 
     def remove(self, uid: str) -> None:
         """Remove the pod `uid`, and subtract its requests and host ports from the totals."""
-        self._count(self.pods.pop(uid), -1)
+        self._update_totals(self.pods.pop(uid), -1)
 
-    def _count(self, pod: PodInfo, sign: int) -> None:
+    def _update_totals(self, pod: PodInfo, sign: int) -> None:
         asked = pod.requests
         self.cpu_millicores += sign * asked.cpu_millicores
         self.memory_bytes += sign * asked.memory_bytes

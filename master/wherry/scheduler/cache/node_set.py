@@ -23,17 +23,17 @@ Partition: TypeAlias = Mapping[T, NodeSet]
 _DIGITS_TO_FLAGS: Final = bytes.maketrans(b"01", b"\0\1")
 
 
-def span(begin: int, end: int) -> NodeSet:
+def position_range(begin: int, end: int) -> NodeSet:
     """Return the node bitmap of the positions from `begin` up to, but excluding, `end`."""
     return (1 << end) - (1 << begin)
 
 
-def set_of(members: Iterable[int]) -> NodeSet:
+def from_positions(members: Iterable[int]) -> NodeSet:
     """Return the node bitmap in which the distinct positions `members` are set."""
     return sum(1 << position for position in members)
 
 
-def select(column: Sequence[T], nodes: NodeSet) -> Iterator[T]:
+def select_by_nodes(column: Sequence[T], nodes: NodeSet) -> Iterator[T]:
     """Return the entries of `column`, one per node, whose bits are set in `nodes`."""
     digits = f"{nodes:b}".encode()
     flags = digits[digits.rfind(b"1") :: -1].translate(_DIGITS_TO_FLAGS)
@@ -44,7 +44,7 @@ def positions(nodes: NodeSet) -> Iterable[int]:
     """Return the positions of the bits that are set in `nodes`, in ascending order."""
     if nodes.bit_count() == 1:  # the node that took the last pod
         return (nodes.bit_length() - 1,)
-    return select(range(nodes.bit_length()), nodes)
+    return select_by_nodes(range(nodes.bit_length()), nodes)
 
 
 def partition(values: Iterable[tuple[int, T]]) -> dict[T, NodeSet]:
@@ -55,7 +55,7 @@ def partition(values: Iterable[tuple[int, T]]) -> dict[T, NodeSet]:
     return found
 
 
-def merged(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
+def merge_partitions(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
     """Map each value in `parts` to the union of its node bitmaps, omitting empty ones."""
     found: dict[T, NodeSet] = {}
     for value, nodes in parts:
@@ -64,7 +64,7 @@ def merged(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
     return found
 
 
-def move(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
+def move_node(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
     """Move the node at `position` from the bitmap `parts[old]` to `parts[new]`, in place."""
     node = 1 << position
     if others := parts.pop(old) ^ node:
@@ -72,7 +72,7 @@ def move(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
     parts[new] = parts.get(new, 0) | node
 
 
-def added(
+def weighted_sum(
     left: Partition[Number], right: Partition[Number], weight: int = 1
 ) -> dict[Number, NodeSet]:
     """Group nodes by their value in `left` plus `weight` times their value in `right`.
@@ -88,7 +88,7 @@ def added(
     return sums
 
 
-def highest(left: Partition[int], right: Partition[int]) -> NodeSet:
+def highest_scoring_nodes(left: Partition[int], right: Partition[int]) -> NodeSet:
     """Return the nodes with the highest `left` + `right` score, without computing all sums."""
     best = winners = 0
     falling = sorted(right, reverse=True)
@@ -102,7 +102,7 @@ def highest(left: Partition[int], right: Partition[int]) -> NodeSet:
     return winners
 
 
-class Selection:
+class LazyNodeList:
     """A lazy iterable over the NodeInfos in a node bitmap, as most plugins never read them."""
 
     def __init__(self, infos: Sequence[NodeInfo], nodes: NodeSet) -> None:
@@ -111,4 +111,4 @@ class Selection:
 
     def __iter__(self) -> Iterator[NodeInfo]:
         """Return the nodes in the order of their positions."""
-        return select(self._infos, self._nodes)
+        return select_by_nodes(self._infos, self._nodes)

@@ -36,7 +36,7 @@ class Nominations:
         """Return the name of the node that the pod `uid` is nominated to, "" for none."""
         return self._nodes[uid][1] if uid in self._nodes else ""
 
-    def on(self, node: str) -> Sequence[PodInfo]:
+    def pods_on_node(self, node: str) -> Sequence[PodInfo]:
         """Return the pods that are nominated to a node."""
         return [pod for pod, kept in self._nodes.values() if kept == node]
 
@@ -44,7 +44,7 @@ class Nominations:
         """Return the uids of the pods that were evicted for a pod."""
         return self._victims.get(uid, frozenset())
 
-    def ahead_of(self, pod: PodInfo) -> Sequence[tuple[PodInfo, str]]:
+    def equal_or_higher_priority(self, pod: PodInfo) -> Sequence[tuple[PodInfo, str]]:
         """Return (pod, node) of the other nominated pods with at least `pod`'s priority."""
         return [
             (other, node)
@@ -52,7 +52,7 @@ class Nominations:
             if other.uid != pod.uid and other.priority >= pod.priority
         ]
 
-    def behind(self, pod: PodInfo, node: str) -> Sequence[PodInfo]:
+    def lower_priority_on_node(self, pod: PodInfo, node: str) -> Sequence[PodInfo]:
         """Return the pods nominated to `node` that have a lower priority than `pod`."""
         return [
             other

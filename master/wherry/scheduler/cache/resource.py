@@ -39,7 +39,7 @@ class Resources:
     pods: int = 0
     extended: Mapping[str, int] = field(default_factory=dict)
 
-    def of(self, name: str) -> int:
+    def amount_for(self, name: str) -> int:
         """Return the amount of the resource `name`: millicores, bytes or a count."""
         match name:
             case "cpu":
@@ -52,24 +52,26 @@ class Resources:
                 return self.extended.get(name, 0)
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         """Tell whether CPU, memory, ephemeral storage and extended resources are all zero."""
         asked = self.cpu_millicores or self.memory_bytes or self.ephemeral_bytes
         return not asked and not self.extended
 
 
 @lru_cache(maxsize=4096)
-def amount(name: str, text: str) -> int:
+def parse_amount(name: str, text: str) -> int:
     """Parse a quantity in its resource's unit; cached, because manifests repeat a few values."""
-    return quantity.cpu_millicores(text) if name == CPU else quantity.whole(text)
+    return quantity.cpu_millicores(text) if name == CPU else quantity.parse_whole_units(text)
 
 
-def resources_of(quantities: Quantities) -> Resources:
+def parse_resource_list(quantities: Quantities) -> Resources:
     """Parse a ResourceList, such as a node's `.status.allocatable`, into Resources."""
-    return _resources({name: amount(name, str(value)) for name, value in quantities.items()})
+    return _build_resources(
+        {name: parse_amount(name, str(value)) for name, value in quantities.items()}
+    )
 
 
-def _resources(amounts: Mapping[str, int]) -> Resources:
+def _build_resources(amounts: Mapping[str, int]) -> Resources:
     return Resources(
         amounts.get(CPU, 0),
         amounts.get(MEMORY, 0),
@@ -79,7 +81,7 @@ def _resources(amounts: Mapping[str, int]) -> Resources:
     )
 
 
-def while_resizing(pod: Pod) -> PodSpec | None:
+def spec_during_resize(pod: Pod) -> PodSpec | None:
     """Return the pod's spec with the requests that count during an in-place resize, or None.
 
     None means that no container is being resized. A container counts with the maximum of its
@@ -100,7 +102,7 @@ def while_resizing(pod: Pod) -> PodSpec | None:
         actual, allocated = shown.resources.requests, shown.allocated_resources or {}
         if not asked == actual == allocated:
             pairs = [*actual.items(), *allocated.items(), *(() if refused else asked.items())]
-            pairs.sort(key=lambda pair: amount(pair[0], str(pair[1])))
+            pairs.sort(key=lambda pair: parse_amount(pair[0], str(pair[1])))
             most = ResourceRequirements(requests=dict(pairs))
             resized[container.name] = replace(container, resources=most)
     if not resized:
@@ -119,48 +121,50 @@ def requests_of(spec: PodSpec) -> Resources:
     init container runs with the sidecars that started before it. What the pod itself requests
     (`spec.resources`) replaces the sum over its containers.
     """
-    return _resources(_total(spec, {}))
+    return _build_resources(_total_requests(spec, {}))
 
 
 def scored_requests(spec: PodSpec) -> tuple[int, int]:
     """Return (millicores, bytes) for scoring, with defaults for containers that ask for nothing."""
-    total = _total(spec, {CPU: DEFAULT_MILLICORES, MEMORY: DEFAULT_MEMORY_BYTES})
+    total = _total_requests(spec, {CPU: DEFAULT_MILLICORES, MEMORY: DEFAULT_MEMORY_BYTES})
     return total.get(CPU, 0), total.get(MEMORY, 0)
 
 
-def _total(spec: PodSpec, defaults: Mapping[str, int]) -> dict[str, int]:
+def _total_requests(spec: PodSpec, defaults: Mapping[str, int]) -> dict[str, int]:
     total: dict[str, int] = {}
     for container in spec.containers:
-        _add(total, {**defaults, **_requested(container.resources)})
+        _add_amounts(total, {**defaults, **_parse_requests(container.resources)})
     peak: dict[str, int] = {}
     sidecars: dict[str, int] = {}
     for container in spec.init_containers:
-        asked = {**defaults, **_requested(container.resources)}
+        asked = {**defaults, **_parse_requests(container.resources)}
         if container.restart_policy == "Always":
-            _add(total, asked)
-            _add(sidecars, asked)
+            _add_amounts(total, asked)
+            _add_amounts(sidecars, asked)
             asked = dict(sidecars)
         else:
-            _add(asked, sidecars)
-        _raise(peak, asked)
-    _raise(total, peak)
+            _add_amounts(asked, sidecars)
+        _max_amounts(peak, asked)
+    _max_amounts(total, peak)
     if spec.resources is not None:
-        total |= _requested(spec.resources)
-    _add(total, {name: amount(name, str(value)) for name, value in spec.overhead.items()})
+        total |= _parse_requests(spec.resources)
+    _add_amounts(
+        total, {name: parse_amount(name, str(value)) for name, value in spec.overhead.items()}
+    )
     return total
 
 
-def _requested(resources: ResourceRequirements) -> dict[str, int]:
+def _parse_requests(resources: ResourceRequirements) -> dict[str, int]:
     """Return the parsed requests by resource name; a missing request defaults to the limit."""
     merged = {**resources.limits, **resources.requests} if resources.limits else resources.requests
-    return {name: amount(name, str(v)) for name, v in merged.items()}
+    return {name: parse_amount(name, str(v)) for name, v in merged.items()}
 
 
-def _add(total: dict[str, int], more: Mapping[str, int]) -> None:
+def _add_amounts(total: dict[str, int], more: Mapping[str, int]) -> None:
     for name, value in more.items():
         total[name] = total.get(name, 0) + value
 
 
-def _raise(total: dict[str, int], least: Mapping[str, int]) -> None:
+def _max_amounts(total: dict[str, int], least: Mapping[str, int]) -> None:
     for name, value in least.items():
         total[name] = max(total.get(name, 0), value)

@@ -10,7 +10,7 @@ from typing import Literal
 
 from wherry.api.objects import NodeAffinity as NodeAffinityView
 from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S
-from wherry.scheduler.config.configuration import Section, invalid
+from wherry.scheduler.config.configuration import ConfigSection, invalid_value_message
 from wherry.scheduler.framework import DefaultPreemption
 from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity
 from wherry.scheduler.plugins.node_resources import (
@@ -26,39 +26,39 @@ from wherry.scheduler.plugins.volume_binding import VolumeBinding
 from wherry.scheduler.views import TopologySpreadConstraint
 
 
-class NoArgs(Section, frozen=True, kw_only=True):
+class NoArgs(ConfigSection, frozen=True, kw_only=True):
     """Arguments of a plugin that takes none."""
 
     api_version: str = ""
     kind: str = ""
 
 
-class Resource(Section, frozen=True, kw_only=True):
+class ResourceWeight(ConfigSection, frozen=True, kw_only=True):
     """An entry of a score plugin's `resources` argument; a `weight` of 0 means 1."""
 
     name: str
     weight: int = 0
 
 
-class Point(Section, frozen=True, kw_only=True):
+class UtilizationShapePoint(ConfigSection, frozen=True, kw_only=True):
     """A point of `requestedToCapacityRatio.shape`: utilization 0 to 100, score 0 to 10."""
 
     utilization: int
     score: int
 
 
-class Ratio(Section, frozen=True, kw_only=True):
+class RequestedToCapacityRatio(ConfigSection, frozen=True, kw_only=True):
     """The `requestedToCapacityRatio` argument: a curve from utilization to score."""
 
-    shape: tuple[Point, ...] = ()
+    shape: tuple[UtilizationShapePoint, ...] = ()
 
 
-class ScoringStrategy(Section, frozen=True, kw_only=True):
+class ScoringStrategy(ConfigSection, frozen=True, kw_only=True):
     """The `scoringStrategy` argument of NodeResourcesFit: how usage becomes a score."""
 
     type: Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"] = "LeastAllocated"
-    resources: tuple[Resource, ...] = ()
-    requested_to_capacity_ratio: Ratio | None = None
+    resources: tuple[ResourceWeight, ...] = ()
+    requested_to_capacity_ratio: RequestedToCapacityRatio | None = None
 
 
 class FitArgs(NoArgs, frozen=True, kw_only=True):
@@ -72,7 +72,7 @@ class FitArgs(NoArgs, frozen=True, kw_only=True):
 class BalancedArgs(NoArgs, frozen=True, kw_only=True):
     """Arguments of NodeResourcesBalancedAllocation."""
 
-    resources: tuple[Resource, ...] = ()
+    resources: tuple[ResourceWeight, ...] = ()
 
 
 class SpreadArgs(NoArgs, frozen=True, kw_only=True):
@@ -112,7 +112,9 @@ def make_volume_binding(args: VolumeBindingArgs) -> VolumeBinding:
     """Validate `args` and return the VolumeBinding plugin."""
     if args.bind_timeout_seconds <= 0:
         why = "must be greater than zero"
-        raise ValueError(invalid("bindTimeoutSeconds", args.bind_timeout_seconds, why))
+        raise ValueError(
+            invalid_value_message("bindTimeoutSeconds", args.bind_timeout_seconds, why)
+        )
     return VolumeBinding(timeout_s=args.bind_timeout_seconds)
 
 
@@ -125,7 +127,7 @@ def make_fit(args: FitArgs) -> NodeResourcesFit:
         if not 0 <= resource.weight <= 100:
             where = f"{path}.resources[{index}].weight"
             why = f"resource weight of {resource.name} not in valid range (0, 100]"
-            raise ValueError(invalid(where, resource.weight, why))
+            raise ValueError(invalid_value_message(where, resource.weight, why))
     ratio = strategy.requested_to_capacity_ratio
     score: Strategy = most_allocated if strategy.type == "MostAllocated" else least_allocated
     path += ".requestedToCapacityRatio"
@@ -133,7 +135,7 @@ def make_fit(args: FitArgs) -> NodeResourcesFit:
         if ratio is None:
             why = "must be specified when type is RequestedToCapacityRatio"
             raise ValueError(f"{path}: Required value: {why}")
-        score = requested_to_capacity_ratio(_shape(ratio.shape, f"{path}.shape"))
+        score = requested_to_capacity_ratio(_parse_shape(ratio.shape, f"{path}.shape"))
     elif ratio is not None:
         why = "must be nil when type is not RequestedToCapacityRatio"
         raise ValueError(f"{path}: Forbidden: {why}")
@@ -142,7 +144,7 @@ def make_fit(args: FitArgs) -> NodeResourcesFit:
     return replace(plain, weights=weights) if weights else plain
 
 
-def _shape(points: Sequence[Point], path: str) -> list[tuple[int, int]]:
+def _parse_shape(points: Sequence[UtilizationShapePoint], path: str) -> list[tuple[int, int]]:
     if not points:
         raise ValueError(f"{path}: Required value: at least one point must be specified")
     last = -1
@@ -150,12 +152,14 @@ def _shape(points: Sequence[Point], path: str) -> list[tuple[int, int]]:
         where = f"{path}[{index}]"
         if not 0 <= point.utilization <= 100:
             why = "not in valid range [0, 100]"
-            raise ValueError(invalid(f"{where}.utilization", point.utilization, why))
+            raise ValueError(invalid_value_message(f"{where}.utilization", point.utilization, why))
         if point.utilization <= last:
             why = "values must be sorted in increasing order"
-            raise ValueError(invalid(f"{where}.utilization", point.utilization, why))
+            raise ValueError(invalid_value_message(f"{where}.utilization", point.utilization, why))
         if not 0 <= point.score <= 10:
-            raise ValueError(invalid(f"{where}.score", point.score, "not in valid range [0, 10]"))
+            raise ValueError(
+                invalid_value_message(f"{where}.score", point.score, "not in valid range [0, 10]")
+            )
         last = point.utilization
     return [(point.utilization, point.score) for point in points]
 
@@ -165,7 +169,9 @@ def make_balanced(args: BalancedArgs) -> NodeResourcesBalancedAllocation:
     names = [resource.name for resource in args.resources]
     for index, resource in enumerate(args.resources):
         if resource.weight not in (0, 1):
-            raise ValueError(invalid(f"resources[{index}].weight", resource.weight, "must be 1"))
+            raise ValueError(
+                invalid_value_message(f"resources[{index}].weight", resource.weight, "must be 1")
+            )
         if resource.name in names[:index]:
             raise ValueError(f'resources[{index}].name: Duplicate value: "{resource.name}"')
     plain = NodeResourcesBalancedAllocation()
@@ -178,13 +184,13 @@ def make_spread(args: SpreadArgs) -> PodTopologySpread:
     if args.defaulting_type == "System":
         if constraints:
             why = "when .defaultConstraints are not empty"
-            raise ValueError(invalid("defaultingType", "System", why))
+            raise ValueError(invalid_value_message("defaultingType", "System", why))
         return PodTopologySpread(defaults=SYSTEM_DEFAULTS)
     for index, constraint in enumerate(constraints):
         path = f"defaultConstraints[{index}]"
         if constraint.max_skew <= 0:
             why = "not in valid range (0, inf)"
-            raise ValueError(invalid(f"{path}.maxSkew", constraint.max_skew, why))
+            raise ValueError(invalid_value_message(f"{path}.maxSkew", constraint.max_skew, why))
         if not constraint.topology_key:
             raise ValueError(f"{path}.topologyKey: Required value: can not be empty")
         if constraint.when_unsatisfiable not in ("DoNotSchedule", "ScheduleAnyway"):
@@ -202,7 +208,9 @@ def make_inter_pod(args: InterPodArgs) -> InterPodAffinity:
     """Validate `args` and return the InterPodAffinity plugin."""
     weight = args.hard_pod_affinity_weight
     if not 0 <= weight <= 100:
-        raise ValueError(invalid("hardPodAffinityWeight", weight, "not in valid range [0, 100]"))
+        raise ValueError(
+            invalid_value_message("hardPodAffinityWeight", weight, "not in valid range [0, 100]")
+        )
     ignore = args.ignore_preferred_terms_of_existing_pods
     return InterPodAffinity(hard_weight=weight, ignore_preferred=ignore)
 
@@ -212,10 +220,12 @@ def make_preemption(args: PreemptionArgs) -> DefaultPreemption:
     share, least = args.min_candidate_nodes_percentage, args.min_candidate_nodes_absolute
     if not 0 <= share <= 100:
         why = "not in valid range [0, 100]"
-        raise ValueError(invalid("minCandidateNodesPercentage", share, why))
+        raise ValueError(invalid_value_message("minCandidateNodesPercentage", share, why))
     if least < 0:
-        raise ValueError(invalid("minCandidateNodesAbsolute", least, "not in valid range [0, inf)"))
+        raise ValueError(
+            invalid_value_message("minCandidateNodesAbsolute", least, "not in valid range [0, inf)")
+        )
     if share == least == 0:
         why = "cannot be zero at the same time as minCandidateNodesAbsolute"
-        raise ValueError(invalid("minCandidateNodesPercentage", share, why))
+        raise ValueError(invalid_value_message("minCandidateNodesPercentage", share, why))
     return DefaultPreemption(share, least)

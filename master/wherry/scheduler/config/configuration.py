@@ -39,27 +39,27 @@ T = TypeVar("T")
 _UNKNOWN: Final = re.compile(r"Object contains unknown field `(.*?)`(?: - at `\$\.?(.*)`)?")
 
 
-class Section(
+class ConfigSection(
     msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True
 ):
     """Base of a KubeSchedulerConfiguration's parts: camelCase keys, unknown ones refused."""
 
 
-class Plugin(Section, frozen=True, kw_only=True):
+class PluginEntry(ConfigSection, frozen=True, kw_only=True):
     """An entry of a profile's `enabled` or `disabled` plugins; a `weight` of 0 means 1."""
 
     name: str
     weight: int = 0
 
 
-class PluginSet(Section, frozen=True, kw_only=True):
+class PluginSet(ConfigSection, frozen=True, kw_only=True):
     """Changes of the default plugins at one extension point; disabled `*` stands for all."""
 
-    enabled: list[Plugin] = []
-    disabled: list[Plugin] = []
+    enabled: list[PluginEntry] = []
+    disabled: list[PluginEntry] = []
 
 
-class Plugins(Section, frozen=True, kw_only=True):
+class Plugins(ConfigSection, frozen=True, kw_only=True):
     """A profile's `plugins`: the plugins enabled and disabled at each extension point.
 
     `multi_point` applies to every extension point that a plugin implements.
@@ -80,14 +80,14 @@ class Plugins(Section, frozen=True, kw_only=True):
     post_bind: PluginSet = PluginSet()
 
 
-class PluginConfig(Section, frozen=True, kw_only=True):
+class PluginConfig(ConfigSection, frozen=True, kw_only=True):
     """An entry of a profile's `pluginConfig`: a plugin's name and its undecoded arguments."""
 
     name: str
     args: dict[str, Any] = {}
 
 
-class ProfileSection(Section, frozen=True, kw_only=True):
+class ProfileSection(ConfigSection, frozen=True, kw_only=True):
     """An entry of `profiles` in a KubeSchedulerConfiguration."""
 
     scheduler_name: str | None = None
@@ -96,7 +96,7 @@ class ProfileSection(Section, frozen=True, kw_only=True):
     plugin_config: list[PluginConfig] = []
 
 
-class LeaderElection(Section, frozen=True, kw_only=True):
+class LeaderElection(ConfigSection, frozen=True, kw_only=True):
     """`leaderElection`; the same as the flags `--leader-elect*`."""
 
     leader_elect: bool | None = None
@@ -108,7 +108,7 @@ class LeaderElection(Section, frozen=True, kw_only=True):
     resource_namespace: str = NAMESPACE
 
 
-class ClientConnection(Section, frozen=True, kw_only=True):
+class ClientConnection(ConfigSection, frozen=True, kw_only=True):
     """The `clientConnection` section, which is parsed but has no effect.
 
     Flags say how to reach the API servers, and the scheduler needs no client-side rate limit.
@@ -121,7 +121,7 @@ class ClientConnection(Section, frozen=True, kw_only=True):
     burst: int = 0
 
 
-class Document(Section, frozen=True, kw_only=True):
+class SchedulerConfiguration(ConfigSection, frozen=True, kw_only=True):
     """A KubeSchedulerConfiguration file."""
 
     api_version: str
@@ -139,7 +139,7 @@ class Document(Section, frozen=True, kw_only=True):
     delay_cache_until_active: bool = False
 
 
-def published(found: Mapping[str, Any] | None, scheduler_name: str) -> str:
+def published_configuration(found: Mapping[str, Any] | None, scheduler_name: str) -> str:
     """Return the configuration that a scheduler writes into its Lease's annotation `PUBLISHED`.
 
     Args:
@@ -159,15 +159,15 @@ def read_document(text: str, warn: config_file.Warn = log.warning) -> Any:
     Raises:
         ValueError: it is no YAML.
     """
-    found = config_file.document(text)
+    found = config_file.single_document(text)
     if not (isinstance(found.value, dict) and "kind" in found.value):
         return None
-    config_file.name_repeats(found, warn)
+    config_file.warn_duplicate_keys(found, warn)
     return null_free(found.value)
 
 
-def decode(found: Any) -> Document:
-    """Validate a parsed document, and return it as a `Document`.
+def decode_configuration(found: Any) -> SchedulerConfiguration:
+    """Validate a parsed document, and return it as a `SchedulerConfiguration`.
 
     Raises:
         ValueError: what is wrong, one line for each mistake.
@@ -175,13 +175,13 @@ def decode(found: Any) -> Document:
     version, kind = str(found.get("apiVersion", "")), str(found.get("kind", ""))
     if (version, kind) != (f"{GROUP}/v1", KIND):
         raise ValueError(f'no kind "{kind}" is registered for version "{version}"')
-    document = convert(found, Document)
-    if mistakes := list(_mistakes(document)):
+    document = convert_section(found, SchedulerConfiguration)
+    if mistakes := list(_validation_errors(document)):
         raise ValueError("\n".join(mistakes))
     return document
 
 
-def convert(found: Any, section: type[T]) -> T:
+def convert_section(found: Any, section: type[T]) -> T:
     """Decode the parsed YAML mapping `found` into the struct type `section`.
 
     Raises:
@@ -197,7 +197,7 @@ def convert(found: Any, section: type[T]) -> T:
         raise ValueError(f'strict decoding error: unknown field "{where}{unknown[1]}"') from error
 
 
-def flags_of(document: Document) -> dict[str, Any]:
+def leader_election_flags(document: SchedulerConfiguration) -> dict[str, Any]:
     """Return the leader election flags that the configuration sets, by parameter name."""
     election = document.leader_election
     durations = {
@@ -206,34 +206,36 @@ def flags_of(document: Document) -> dict[str, Any]:
         "retry_s": election.retry_period,
     }
     flags: dict[str, Any] = {
-        name: _seconds(text) for name, text in durations.items() if text is not None
+        name: _parse_duration_s(text) for name, text in durations.items() if text is not None
     }
     if election.leader_elect is not None:
         flags["leader_elect"] = election.leader_elect
     return flags
 
 
-def _seconds(text: str) -> float:
+def _parse_duration_s(text: str) -> float:
     try:
         return parse_duration(text)
     except ValueError as error:
         raise ValueError(f"leaderElection: {error}") from error
 
 
-def invalid(path: str, value: Any, why: str) -> str:
+def invalid_value_message(path: str, value: Any, why: str) -> str:
     """Format a validation error as `<path>: Invalid value: <value as JSON>: <why>`."""
     shown = msgspec.json.encode(value).decode()
     return f"{path}: Invalid value: {shown}: {why}"
 
 
-def _unsupported(document: Document) -> Iterator[str]:
+def _unsupported_setting_errors(document: SchedulerConfiguration) -> Iterator[str]:
     election = document.leader_election
     if election.resource_lock != "leases":
         why = 'resourceLock value must be "leases"'
-        yield invalid("leaderElection.resourceLock", election.resource_lock, why)
+        yield invalid_value_message("leaderElection.resourceLock", election.resource_lock, why)
     if election.resource_namespace != NAMESPACE:
         why = f"the Lease must be in {NAMESPACE}"
-        yield invalid("leaderElection.resourceNamespace", election.resource_namespace, why)
+        yield invalid_value_message(
+            "leaderElection.resourceNamespace", election.resource_namespace, why
+        )
     if document.client_connection.kubeconfig:
         yield (
             "clientConnection.kubeconfig: Forbidden: --apiserver, --ca-file, --cert-file and "
@@ -243,23 +245,23 @@ def _unsupported(document: Document) -> Iterator[str]:
         yield "extenders: Forbidden: there are no extenders"
 
 
-def _mistakes(document: Document) -> Iterator[str]:
-    yield from _unsupported(document)
+def _validation_errors(document: SchedulerConfiguration) -> Iterator[str]:
+    yield from _unsupported_setting_errors(document)
     if document.parallelism <= 0:
-        yield invalid(
+        yield invalid_value_message(
             "parallelism", document.parallelism, "should be an integer value greater than zero"
         )
-    yield from _percentage("percentageOfNodesToScore", document.percentage_of_nodes_to_score)
+    yield from _percentage_errors("percentageOfNodesToScore", document.percentage_of_nodes_to_score)
     first, most = document.pod_initial_backoff_seconds, document.pod_max_backoff_seconds
     if first <= 0:
-        yield invalid("podInitialBackoffSeconds", first, "must be greater than 0")
+        yield invalid_value_message("podInitialBackoffSeconds", first, "must be greater than 0")
     if most < first:
         why = "must be greater than or equal to PodInitialBackoffSeconds"
-        yield invalid("podMaxBackoffSeconds", most, why)
-    yield from _profile_mistakes(document.profiles)
+        yield invalid_value_message("podMaxBackoffSeconds", most, why)
+    yield from _profile_errors(document.profiles)
 
 
-def _profile_mistakes(profiles: Sequence[ProfileSection]) -> Iterator[str]:
+def _profile_errors(profiles: Sequence[ProfileSection]) -> Iterator[str]:
     names: set[str | None] = set()
     for index, profile in enumerate(profiles):
         path, name = f"profiles[{index}]", profile.scheduler_name
@@ -269,12 +271,14 @@ def _profile_mistakes(profiles: Sequence[ProfileSection]) -> Iterator[str]:
             yield f'{path}.schedulerName: Duplicate value: "{name}"'
         names.add(name)
         share = profile.percentage_of_nodes_to_score or 0
-        yield from _percentage(f"{path}.percentageOfNodesToScore", share)
+        yield from _percentage_errors(f"{path}.percentageOfNodesToScore", share)
         if profile.plugins.queue_sort != profiles[0].plugins.queue_sort:
             value = msgspec.to_builtins(profile.plugins.queue_sort)
-            yield invalid(f"{path}.plugins.queueSort", value, "must be the same for all profiles")
+            yield invalid_value_message(
+                f"{path}.plugins.queueSort", value, "must be the same for all profiles"
+            )
 
 
-def _percentage(path: str, value: int) -> Iterator[str]:
+def _percentage_errors(path: str, value: int) -> Iterator[str]:
     if not 0 <= value <= 100:
-        yield invalid(path, value, "not in valid range [0-100]")
+        yield invalid_value_message(path, value, "not in valid range [0-100]")

@@ -25,13 +25,13 @@ from wherry.scheduler.config.arguments import (
     make_volume_binding,
 )
 from wherry.scheduler.config.configuration import (
-    Document,
-    Plugin,
+    ConfigSection,
+    PluginEntry,
     Plugins,
     PluginSet,
     ProfileSection,
-    Section,
-    convert,
+    SchedulerConfiguration,
+    convert_section,
 )
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.dynamic_resources import DynamicResources
@@ -52,7 +52,7 @@ class PluginFactory:
     points: tuple[str, ...]
     make: Callable[[Any], Any]
     weight: int = 0
-    args: type[Section] = NoArgs
+    args: type[ConfigSection] = NoArgs
 
 
 _FILTER: Final = ("pre_filter", "filter")
@@ -88,7 +88,7 @@ KNOWN: Final[Mapping[str, PluginFactory]] = {
 """The default plugins, in upstream's order."""
 
 
-def profiles_of(document: Document) -> list[Profile]:
+def profiles_of(document: SchedulerConfiguration) -> list[Profile]:
     """Return the profiles of a document; without any, the default one.
 
     Raises:
@@ -100,17 +100,19 @@ def profiles_of(document: Document) -> list[Profile]:
         percentage = section.percentage_of_nodes_to_score
         if percentage is None:
             percentage = document.percentage_of_nodes_to_score
-        made = _made(section, f"profiles[{index}]")
+        made = _build_plugins(section, f"profiles[{index}]")
         try:
-            found.append(_profile(name, percentage, section.plugins, made))
+            found.append(_build_profile(name, percentage, section.plugins, made))
         except ValueError as error:
             where = f"initializing profiles: creating profile for scheduler name {name}"
             raise ValueError(f"{where}: {error}") from error
     return found
 
 
-def _profile(name: str, percentage: int, plugins: Plugins, made: Mapping[str, Any]) -> Profile:
-    at = {point: _enabled(point, plugins) for point in Plugins.__struct_fields__[1:]}
+def _build_profile(
+    name: str, percentage: int, plugins: Plugins, made: Mapping[str, Any]
+) -> Profile:
+    at = {point: _enabled_plugins(point, plugins) for point in Plugins.__struct_fields__[1:]}
     if len(at["queue_sort"]) != 1:
         raise ValueError(
             f'only one queue sort plugin required for profile with scheduler name "{name}", '
@@ -129,7 +131,7 @@ def _profile(name: str, percentage: int, plugins: Plugins, made: Mapping[str, An
     )
 
 
-def _made(section: ProfileSection, path: str) -> dict[str, Any]:
+def _build_plugins(section: ProfileSection, path: str) -> dict[str, Any]:
     """Build all known plugins by name, with the profile's `pluginConfig` or default args."""
     given: dict[str, Any] = {}
     for index, config in enumerate(section.plugin_config):
@@ -140,7 +142,7 @@ def _made(section: ProfileSection, path: str) -> dict[str, Any]:
         if known is None:
             raise ValueError(f'{where}: plugin "{config.name}" does not exist')
         try:
-            args = convert(config.args, known.args)
+            args = convert_section(config.args, known.args)
         except ValueError as error:
             what = f"decoding .{where}: decoding args for plugin {config.name}"
             raise ValueError(f"{what}: {error}") from error
@@ -154,7 +156,7 @@ def _made(section: ProfileSection, path: str) -> dict[str, Any]:
     }
 
 
-def _enabled(point: str, plugins: Plugins) -> list[Plugin]:
+def _enabled_plugins(point: str, plugins: Plugins) -> list[PluginEntry]:
     """Return the plugins that run at an extension point, in order."""
     own: PluginSet = getattr(plugins, point)
     mine = {plugin.name: plugin for plugin in own.enabled}
@@ -173,7 +175,7 @@ def _enabled(point: str, plugins: Plugins) -> list[Plugin]:
         return own.enabled
     general = [
         plugin
-        for plugin in _multi_point(plugins, kind)
+        for plugin in _multi_point_plugins(plugins, kind)
         if point in KNOWN[plugin.name].points and plugin.name not in disabled
     ]
     names = {plugin.name for plugin in general}
@@ -184,7 +186,7 @@ def _enabled(point: str, plugins: Plugins) -> list[Plugin]:
     ]
 
 
-def _multi_point(plugins: Plugins, kind: str) -> Iterator[Plugin]:
+def _multi_point_plugins(plugins: Plugins, kind: str) -> Iterator[PluginEntry]:
     """Yield the default plugins as `multiPoint` changes them, then the others that it enables."""
     enabled = {plugin.name: plugin for plugin in plugins.multi_point.enabled}
     if unknown := next((name for name in enabled if name not in KNOWN), None):
@@ -192,7 +194,7 @@ def _multi_point(plugins: Plugins, kind: str) -> Iterator[Plugin]:
     disabled = {plugin.name for plugin in plugins.multi_point.disabled}
     kept = [name for name in KNOWN if name not in disabled and "*" not in disabled]
     for name in kept:
-        yield enabled.get(name, Plugin(name=name, weight=KNOWN[name].weight))
+        yield enabled.get(name, PluginEntry(name=name, weight=KNOWN[name].weight))
     for name, plugin in enabled.items():
         if name not in kept:
             yield plugin

@@ -23,12 +23,17 @@ from wherry.api.objects.resource_claim import (
     DeviceResult,
     ExactRequest,
     ResourceClaim,
-    is_about,
+    applies_to_request,
 )
 from wherry.api.objects.resource_slice import DeviceId
 from wherry.kinds.cel.errors import ExpressionError
-from wherry.scheduler.devices.capacity import Share, exact, has_room, share_of
-from wherry.scheduler.devices.inventory import Inventory, Offer
+from wherry.scheduler.devices.capacity import (
+    Share,
+    consumed_capacity,
+    has_room,
+    parse_exact_quantity,
+)
+from wherry.scheduler.devices.inventory import Inventory, OfferedDevice
 
 NO_DEVICES: Final = "cannot allocate all claims"
 TOO_HARD: Final = "timed out trying to allocate devices"
@@ -41,26 +46,26 @@ _MAX_REMEMBERED: Final = 64
 InUse = Mapping[DeviceId, Sequence[DeviceResult]]
 
 
-class Pick(NamedTuple):
+class DevicePick(NamedTuple):
     """A device chosen for a claim's request; `name` is `request` or `request/subrequest`."""
 
     claim: ResourceClaim
     name: str
     request: ExactRequest
-    offer: Offer
+    offer: OfferedDevice
     share: Share
 
 
-Picks = tuple[Pick, ...]
-_Option = tuple[list[Pick], int]
+Picks = tuple[DevicePick, ...]
+_Option = tuple[list[DevicePick], int]
 """The candidates for one alternative of a request, and how many of them it needs."""
 
 
-class _GiveUpError(WherryError):
+class _SearchAbortedError(WherryError):
     """Aborts the device search on a node; the message becomes the node's rejection reason."""
 
 
-def in_use(claims: Iterable[ResourceClaim]) -> InUse:
+def allocated_devices(claims: Iterable[ResourceClaim]) -> InUse:
     """Return the claims' allocation results by device, except those with `adminAccess`."""
     found: dict[DeviceId, list[DeviceResult]] = {}
     for claim in claims:
@@ -80,28 +85,28 @@ class Allocator:
         inventory: Inventory,
         used: InUse,
     ) -> None:
-        from wherry.kinds.cel.device import Selection  # most clusters have no devices
+        from wherry.kinds.cel.device import DeviceSelectorEvaluator  # most clusters have no devices
 
         self._requests = [(c, request) for c in claims for request in c.spec.devices.requests]
         self._classes = classes
         self._inventory = inventory
         self._used = used
-        self._selection = Selection()
+        self._selection = DeviceSelectorEvaluator()
         self._steps = _SPARE_STEPS
 
     def allocate(self, node: Node) -> Picks | str:
         """Return the devices for all requests, or why the node lacks them."""
-        offers = self._inventory.offers(node)
+        offers = self._inventory.devices_for_node(node)
         self._steps = min(self._steps, _SPARE_STEPS) + _NODE_STEPS
         try:
-            options = [list(self._options(*each, offers)) for each in self._requests]
+            options = [list(self._request_alternatives(*each, offers)) for each in self._requests]
             picks = self._search(options) if all(options) else None
-        except _GiveUpError as error:
+        except _SearchAbortedError as error:
             return str(error)
-        return (_fault(offers) or NO_DEVICES) if picks is None else picks
+        return (_first_pool_error(offers) or NO_DEVICES) if picks is None else picks
 
-    def _options(
-        self, claim: ResourceClaim, request: DeviceRequest, offers: Sequence[Offer]
+    def _request_alternatives(
+        self, claim: ResourceClaim, request: DeviceRequest, offers: Sequence[OfferedDevice]
     ) -> Iterator[_Option]:
         """Yield (free devices, count needed) for each satisfiable alternative of `request`.
 
@@ -109,21 +114,23 @@ class Allocator:
         """
         for name, each in request.alternatives.items():
             every = each.allocation_mode == "All"
-            if every and (fault := _fault(offers)):
+            if every and (fault := _first_pool_error(offers)):
                 about = f"claim {claim.metadata.key}, request {name}"
-                raise _GiveUpError(f"{about}: asks for all devices, but {fault}")
+                raise _SearchAbortedError(f"{about}: asks for all devices, but {fault}")
             suitable = [
-                Pick(claim, name, each, offer, share)
+                DevicePick(claim, name, each, offer, share)
                 for offer in offers
                 if not offer.pool.fault and self._is_selected(claim, each, offer)
-                if (share := share_of(each, offer.id.driver, offer.device)) is not None
+                if (share := consumed_capacity(each, offer.id.driver, offer.device)) is not None
             ]
             free = [pick for pick in suitable if _tolerates(pick) and self._fits(pick, ())]
             count = len(suitable) if every else each.count
             if 0 < count <= min(len(free), MAX_DEVICES):
                 yield free, count
 
-    def _is_selected(self, claim: ResourceClaim, request: ExactRequest, offer: Offer) -> bool:
+    def _is_selected(
+        self, claim: ResourceClaim, request: ExactRequest, offer: OfferedDevice
+    ) -> bool:
         name = request.device_class_name
         for owner, selectors in (
             (f"class {name}", self._classes[name].spec.selectors),
@@ -131,14 +138,14 @@ class Allocator:
         ):
             for index, selector in enumerate(selectors):
                 try:
-                    if not self._evaluate(selector.cel.expression, offer):
+                    if not self._evaluate_selector(selector.cel.expression, offer):
                         return False
                 except ExpressionError as error:
                     why = f"{owner}: selector #{index}: CEL runtime error: {error}"
-                    raise _GiveUpError(why) from error
+                    raise _SearchAbortedError(why) from error
         return True
 
-    def _evaluate(self, text: str, offer: Offer) -> bool:
+    def _evaluate_selector(self, text: str, offer: OfferedDevice) -> bool:
         if text not in offer.selected:
             if len(offer.selected) >= _MAX_REMEMBERED:
                 offer.selected.clear()
@@ -155,26 +162,28 @@ class Allocator:
             elif len(stack) > len(requests):
                 return picks
             else:
-                stack.append(self._ways(requests[len(stack) - 1], picks))
+                stack.append(self._extend_picks(requests[len(stack) - 1], picks))
         return None
 
-    def _ways(self, options: Sequence[_Option], picks: Picks) -> Iterator[Picks]:
+    def _extend_picks(self, options: Sequence[_Option], picks: Picks) -> Iterator[Picks]:
         for candidates, count in options:
             yield from self._combinations(candidates, count, picks)
 
-    def _combinations(self, candidates: list[Pick], count: int, picks: Picks) -> Iterator[Picks]:
+    def _combinations(
+        self, candidates: list[DevicePick], count: int, picks: Picks
+    ) -> Iterator[Picks]:
         """Yield `picks` extended by each set of `count` `candidates` that fits, once per set."""
         if not count:
             yield picks
             return
         for index, pick in enumerate(candidates[: len(candidates) - count + 1]):
             if not self._steps:
-                raise _GiveUpError(TOO_HARD)
+                raise _SearchAbortedError(TOO_HARD)
             self._steps -= 1
             if self._fits(pick, picks):
                 yield from self._combinations(candidates[index + 1 :], count - 1, (*picks, pick))
 
-    def _fits(self, pick: Pick, picks: Picks) -> bool:
+    def _fits(self, pick: DevicePick, picks: Picks) -> bool:
         own = [other for other in picks if other.claim is pick.claim]
         if len(own) >= MAX_DEVICES or not _meets_constraints(pick, own):
             return False
@@ -183,30 +192,33 @@ class Allocator:
         taking = [other for other in picks if not other.request.admin_access]
         return self._is_free(pick, taking) and self._has_counters(pick.offer, taking)
 
-    def _is_free(self, pick: Pick, picks: Sequence[Pick]) -> bool:
+    def _is_free(self, pick: DevicePick, picks: Sequence[DevicePick]) -> bool:
         device, results = pick.offer.device, self._used.get(pick.offer.id, ())
         shares = [other.share for other in picks if other.offer is pick.offer]
         if not device.allow_multiple_allocations or not all(r.share_id for r in results):
             return not results and not shares
-        shares += ({k: exact(v) for k, v in r.consumed_capacity.items()} for r in results)
+        shares += (
+            {k: parse_exact_quantity(v) for k, v in r.consumed_capacity.items()} for r in results
+        )
         return has_room(device, (*shares, pick.share))
 
-    def _has_counters(self, offer: Offer, picks: Sequence[Pick]) -> bool:
-        if not offer.consumes:
+    def _has_counters(self, offer: OfferedDevice, picks: Sequence[DevicePick]) -> bool:
+        if not offer.consumed_counters:
             return True
         chosen = {offer, *(other.offer for other in picks)}
         busy = [each for each in offer.pool.offers if each in chosen or each.id in self._used]
         return all(
-            sum(each.consumes.get(counter, 0) for each in busy) <= offer.pool.counters[counter]
-            for counter in offer.consumes
+            sum(each.consumed_counters.get(counter, 0) for each in busy)
+            <= offer.pool.counters[counter]
+            for counter in offer.consumed_counters
         )
 
 
-def _fault(offers: Sequence[Offer]) -> str:
+def _first_pool_error(offers: Sequence[OfferedDevice]) -> str:
     return next((offer.pool.fault for offer in offers if offer.pool.fault), "")
 
 
-def _tolerates(pick: Pick) -> bool:
+def _tolerates(pick: DevicePick) -> bool:
     return all(
         any(toleration.tolerates(taint) for toleration in pick.request.tolerations)
         for taint in pick.offer.device.taints
@@ -214,13 +226,17 @@ def _tolerates(pick: Pick) -> bool:
     )
 
 
-def _meets_constraints(pick: Pick, own: Sequence[Pick]) -> bool:
+def _meets_constraints(pick: DevicePick, own: Sequence[DevicePick]) -> bool:
     for each in pick.claim.spec.devices.constraints:
-        if not is_about(each.requests, pick.name):
+        if not applies_to_request(each.requests, pick.name):
             continue
         name = each.match_attribute or each.distinct_attribute
         value = pick.offer.attributes.get(name)
-        equal = [o.offer.attributes[name] == value for o in own if is_about(each.requests, o.name)]
+        equal = [
+            o.offer.attributes[name] == value
+            for o in own
+            if applies_to_request(each.requests, o.name)
+        ]
         if value is None or not (all(equal) if each.match_attribute else not any(equal)):
             return False
     return True

@@ -19,41 +19,46 @@ Share = dict[str, Fraction]
 """Amounts by the names that the device has for its capacities."""
 
 
-def exact(quantity: Quantity) -> Fraction:
+def parse_exact_quantity(quantity: Quantity) -> Fraction:
     """Parse a Kubernetes quantity into an exact fraction."""
     return parse_quantity(str(quantity))
 
 
-def share_of(request: ExactRequest, driver: str, device: Device) -> Share | None:
+def consumed_capacity(request: ExactRequest, driver: str, device: Device) -> Share | None:
     """Return the capacity that a request takes of a device; None if the device is too small."""
-    asked = {qualified(name, driver): exact(q) for name, q in request.capacity.requests.items()}
+    asked = {
+        qualified(name, driver): parse_exact_quantity(q)
+        for name, q in request.capacity.requests.items()
+    }
     share: Share = {}
     for name, capacity in device.capacity.items():
-        amount = _rounded(asked.pop(qualified(name, driver), None), capacity)
-        if amount is None or not 0 <= amount <= exact(capacity.value):
+        amount = _round_to_request_policy(asked.pop(qualified(name, driver), None), capacity)
+        if amount is None or not 0 <= amount <= parse_exact_quantity(capacity.value):
             return None
         share[name] = amount
     return None if asked else share
 
 
-def _rounded(asked: Fraction | None, capacity: Amount) -> Fraction | None:
+def _round_to_request_policy(asked: Fraction | None, capacity: Amount) -> Fraction | None:
     policy = capacity.request_policy
     if asked is None:
-        return exact(capacity.value if policy.default is None else policy.default)
+        return parse_exact_quantity(capacity.value if policy.default is None else policy.default)
     if policy.valid_values:
-        return min((v for v in map(exact, policy.valid_values) if v >= asked), default=None)
+        return min(
+            (v for v in map(parse_exact_quantity, policy.valid_values) if v >= asked), default=None
+        )
     if (valid := policy.valid_range) is None:
         return asked
-    least, step = exact(valid.min), exact(valid.step)
+    least, step = parse_exact_quantity(valid.min), parse_exact_quantity(valid.step)
     above = max(asked, least) - least
     amount = least + (ceil(above / step) * step if step else above)
-    return amount if valid.max is None or amount <= exact(valid.max) else None
+    return amount if valid.max is None or amount <= parse_exact_quantity(valid.max) else None
 
 
 def has_room(device: Device, shares: Iterable[Share]) -> bool:
     """Tell whether the sum of `shares` stays within each capacity of `device`."""
     listed = list(shares)
     return all(
-        sum(share.get(name, 0) for share in listed) <= exact(capacity.value)
+        sum(share.get(name, 0) for share in listed) <= parse_exact_quantity(capacity.value)
         for name, capacity in device.capacity.items()
     )

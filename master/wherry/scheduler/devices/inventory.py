@@ -14,29 +14,29 @@ from wherry.api.objects.resource_slice import (
     current_slices,
     qualified,
 )
-from wherry.scheduler.devices.capacity import exact
-from wherry.scheduler.plugins.node_affinity import NodeTest, selected_by
+from wherry.scheduler.devices.capacity import parse_exact_quantity
+from wherry.scheduler.plugins.node_affinity import NodeTest, compile_node_selector
 
 Counters = dict[tuple[str, str], Fraction]
 """Amounts by counter set and counter."""
 
 
 @dataclass(eq=False)
-class Offer:
+class OfferedDevice:
     """A ResourceSlice's device with its pool; `selected` caches CEL results by expression."""
 
     id: DeviceId
     device: Device
-    pool: "Pool"
+    pool: "DevicePool"
     node_name: str
     node_selector: NodeSelector | None
     selected: dict[str, bool] = field(default_factory=dict)
 
     @cached_property
-    def consumes(self) -> Counters:
+    def consumed_counters(self) -> Counters:
         """The amounts that the device takes of its pool's counters while it is allocated."""
         return {
-            (each.counter_set, name): exact(counter.value)
+            (each.counter_set, name): parse_exact_quantity(counter.value)
             for each in self.device.consumes_counters
             for name, counter in each.counters.items()
         }
@@ -47,12 +47,12 @@ class Offer:
         return {qualified(k, self.id.driver): v for k, v in self.device.attributes.items()}
 
     @cached_property
-    def reached_by(self) -> NodeTest:
+    def node_predicate(self) -> NodeTest:
         """A predicate that tells whether a Node matches the device's node selector."""
-        return selected_by(self.node_selector)
+        return compile_node_selector(self.node_selector)
 
 
-class Pool:
+class DevicePool:
     """The devices and shared counters of one DRA resource pool, from its ResourceSlices.
 
     `fault` says why the pool is incomplete or invalid; its devices are then not allocated.
@@ -61,7 +61,7 @@ class Pool:
     def __init__(self, slices: list[ResourceSlice]) -> None:
         specs = current_slices(slices)
         self.offers = [
-            Offer(
+            OfferedDevice(
                 DeviceId(spec.driver, spec.pool.name, device.name),
                 device,
                 self,
@@ -72,7 +72,7 @@ class Pool:
             for device in spec.devices
         ]
         self.counters: Counters = {
-            (each.name, name): exact(counter.value)
+            (each.name, name): parse_exact_quantity(counter.value)
             for spec in specs
             for each in spec.shared_counters
             for name, counter in each.counters.items()
@@ -83,7 +83,7 @@ class Pool:
             self.fault = f"{what} is currently being updated"
         elif len({offer.id for offer in self.offers}) < len(self.offers):
             self.fault = f"{what} is invalid: duplicate device name"
-        elif any(offer.consumes.keys() - self.counters.keys() for offer in self.offers):
+        elif any(offer.consumed_counters.keys() - self.counters.keys() for offer in self.offers):
             self.fault = f"{what} is invalid: a device consumes a counter that does not exist"
 
 
@@ -94,13 +94,13 @@ class Inventory:
         pools: dict[tuple[str, str], list[ResourceSlice]] = {}
         for each in slices:
             pools.setdefault((each.spec.driver, each.spec.pool.name), []).append(each)
-        self._by_node: dict[str, list[Offer]] = {}
+        self._by_node: dict[str, list[OfferedDevice]] = {}
         for name in sorted(pools):
-            for offer in Pool(pools[name]).offers:
+            for offer in DevicePool(pools[name]).offers:
                 self._by_node.setdefault(offer.node_name, []).append(offer)
 
-    def offers(self, node: Node) -> list[Offer]:
+    def devices_for_node(self, node: Node) -> list[OfferedDevice]:
         """Return the devices that `node` can use: local first, with `bindingConditions` last."""
         own = self._by_node.get(node.metadata.name, ())
-        shared = (offer for offer in self._by_node.get("", ()) if offer.reached_by(node))
+        shared = (offer for offer in self._by_node.get("", ()) if offer.node_predicate(node))
         return sorted((*own, *shared), key=lambda offer: bool(offer.device.binding_conditions))

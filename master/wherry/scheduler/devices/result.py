@@ -12,21 +12,23 @@ from wherry.api.objects.resource_claim import (
     DeviceClass,
     DeviceResult,
     ResourceClaim,
-    is_about,
+    applies_to_request,
 )
-from wherry.scheduler.devices.allocator import Pick
+from wherry.scheduler.devices.allocator import DevicePick
 
 
 def allocation_of(
-    claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass], node: str
+    claim: ResourceClaim, picks: Sequence[DevicePick], classes: Mapping[str, DeviceClass], node: str
 ) -> Allocation:
     """Return the `status.allocation` of `claim`, from those `picks` that belong to it."""
     own = [pick for pick in picks if pick.claim is claim]
-    devices = AllocatedDevices(results=list(map(_result, own)), config=_config(claim, own, classes))
-    return Allocation(devices=devices, node_selector=_nodes(own, node))
+    devices = AllocatedDevices(
+        results=list(map(_device_result, own)), config=_allocation_config(claim, own, classes)
+    )
+    return Allocation(devices=devices, node_selector=_allocation_node_selector(own, node))
 
 
-def _result(pick: Pick) -> DeviceResult:
+def _device_result(pick: DevicePick) -> DeviceResult:
     device, where = pick.offer.device, pick.offer.id
     shared = device.allow_multiple_allocations
     share = uuid5(NAMESPACE_OID, " ".join((pick.claim.metadata.uid, pick.name, *where)))
@@ -44,8 +46,8 @@ def _result(pick: Pick) -> DeviceResult:
     )
 
 
-def _config(
-    claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass]
+def _allocation_config(
+    claim: ResourceClaim, picks: Sequence[DevicePick], classes: Mapping[str, DeviceClass]
 ) -> list[dict[str, Any]]:
     """Return an allocation's `config`: the DeviceClasses' entries, then the claim's.
 
@@ -60,11 +62,11 @@ def _config(
     return of_classes + [
         {**each, "source": "FromClaim"}
         for each in claim.spec.devices.config
-        if any(is_about(each.get("requests", []), request) for request in chosen)
+        if any(applies_to_request(each.get("requests", []), request) for request in chosen)
     ]
 
 
-def _nodes(picks: Sequence[Pick], node: str) -> NodeSelector | None:
+def _allocation_node_selector(picks: Sequence[DevicePick], node: str) -> NodeSelector | None:
     """Return a selector for the nodes that reach all picked devices; None for every node.
 
     Terms can be merged because the node selector of a device has only one.

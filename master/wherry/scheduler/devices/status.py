@@ -13,7 +13,7 @@ from wherry.api.kinds import RESOURCE_CLAIM
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.resource_claim import DELETE_PROTECTION, ResourceClaim
 from wherry.api.times import format_time, parse_time
-from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S, PreBindError, Writer
+from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S, PreBindError, PreBindWriter
 from wherry.scheduler.cache.assumed import AssumeCache
 
 
@@ -25,25 +25,31 @@ class ClaimWrites:
     claims: Sequence[ResourceClaim]
     cache: AssumeCache[ResourceClaim]
 
-    async def reserve(self, writer: Writer) -> None:
+    async def reserve(self, writer: PreBindWriter) -> None:
         """Allocate and reserve the claims, and wait for the binding conditions of their devices."""
         try:
             for claim in self.claims:
-                await self._write(claim, writer)
-            while [c for c in self.claims if not _is_ready(self._watched(c), writer.now)]:
-                await writer.changed(*((RESOURCE_CLAIM, c.metadata.key) for c in self.claims))
+                await self._write_reservation(claim, writer)
+            while [
+                c
+                for c in self.claims
+                if not _binding_conditions_met(self._watched_claim(c), writer.now)
+            ]:
+                await writer.wait_for_change(
+                    *((RESOURCE_CLAIM, c.metadata.key) for c in self.claims)
+                )
         except PreBindError:
             await self.release(writer)
             raise
 
-    async def release(self, writer: Writer) -> None:
+    async def release(self, writer: PreBindWriter) -> None:
         """Remove the pod from `status.reservedFor` of its ResourceClaims."""
         for key in (claim.metadata.key for claim in self.claims):
             while (claim := self.cache.watched.get(key)) and claim.is_reserved_for(self.pod.uid):
                 body = {"status": claim.releasing(self.pod.uid)}
                 await writer.patch(RESOURCE_CLAIM, claim.metadata, body, "status")
 
-    def _watched(self, assumed: ResourceClaim) -> ResourceClaim:
+    def _watched_claim(self, assumed: ResourceClaim) -> ResourceClaim:
         meta = assumed.metadata
         claim = self.cache.watched.get(meta.key)
         if claim is None or claim.metadata.uid != meta.uid or claim.metadata.deleting:
@@ -53,8 +59,8 @@ class ClaimWrites:
             raise PreBindError(f"claim {meta.key} got allocated elsewhere in the meantime")
         return claim
 
-    async def _write(self, assumed: ResourceClaim, writer: Writer) -> None:
-        while not (claim := self._watched(assumed)).is_reserved_for(self.pod.uid):
+    async def _write_reservation(self, assumed: ResourceClaim, writer: PreBindWriter) -> None:
+        while not (claim := self._watched_claim(assumed)).is_reserved_for(self.pod.uid):
             meta, status = claim.metadata, claim.reserving(self.pod)
             if claim.status.allocation is None:
                 if DELETE_PROTECTION not in meta.finalizers:
@@ -66,7 +72,7 @@ class ClaimWrites:
             await writer.patch(RESOURCE_CLAIM, meta, {"status": status}, "status")
 
 
-def _is_ready(claim: ResourceClaim, now: float) -> bool:
+def _binding_conditions_met(claim: ResourceClaim, now: float) -> bool:
     """Tell whether all `bindingConditions` of the claim's devices are True.
 
     Raise PreBindError if a failure condition is True, or the binding has timed out.

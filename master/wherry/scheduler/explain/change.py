@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from wherry.api import Json
 from wherry.api.objects import LabelSelectorRequirement, ResourceRequirements, Taint, Toleration
 from wherry.api.selectors import format_requirement
-from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY, amount
+from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY, parse_amount
 from wherry.scheduler.views import Affinity, Node, Pod, TopologySpreadConstraint
 
 SPELLING: Final = 1.0
@@ -65,7 +65,7 @@ def _same_node(node: Node) -> Node:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class ProposedChange:
     """A proposed change to a pod or a node that could make the pod schedulable.
 
     Attributes:
@@ -90,10 +90,10 @@ class Change:
     command: tuple[str, ...] = ()
     caution: str = ""
     adds_node: bool = False
-    shared: "Callable[[int], Change] | None" = None
+    shared: "Callable[[int], ProposedChange] | None" = None
 
     @property
-    def of_pod(self) -> bool:
+    def is_pod_change(self) -> bool:
         """Tell whether the change is to the pod rather than to a node."""
         return self.pod is not _same_pod
 
@@ -105,10 +105,10 @@ def _with_spec(pod: Pod, **fields: object) -> Pod:
 # -- of the pod --------------------------------------------------------------------------
 
 
-def tolerate(taint: Taint) -> Change:
+def propose_toleration(taint: Taint) -> ProposedChange:
     """Propose to add a toleration for `taint` to the pod."""
 
-    def change(pod: Pod) -> Pod:
+    def apply_to_pod(pod: Pod) -> Pod:
         new = Toleration(key=taint.key, operator="Exists", effect=taint.effect)
         return _with_spec(pod, tolerations=[*pod.spec.tolerations, new])
 
@@ -118,13 +118,13 @@ def tolerate(taint: Taint) -> Change:
             text = (
                 f"start or repair the cloud controller manager, which removes the taint {taint.key}"
             )
-        return Change(text, RECOVERY, node=partial(_without_taint, taint=taint))
+        return ProposedChange(text, RECOVERY, node=partial(_without_taint, taint=taint))
     cost = RECOVERY if taint.key in _CONTROL_PLANE else TOLERATION
     new = {"key": taint.key, "operator": "Exists", "effect": taint.effect}
-    return Change(
+    return ProposedChange(
         f"add a toleration for taint {taint_text(taint)}",
         cost,
-        pod=change,
+        pod=apply_to_pod,
         patch=lambda spec: {"tolerations": [*spec.get("tolerations", ()), new]},
         caution="the taint may reserve that node for other pods",
     )
@@ -135,55 +135,66 @@ def taint_text(taint: Taint) -> str:
     return f"{taint.key}{'=' if taint.value else ''}{taint.value}:{taint.effect}"
 
 
-def request_less(name: str, asked: int, lacking: int) -> Change:
+def propose_lower_request(name: str, asked: int, lacking: int) -> ProposedChange:
     """Propose to lower the pod's request `asked` of resource `name` by `lacking`, rounded up."""
-    step = max(1, _unit(name, lacking)[0] // 100)
+    step = max(1, _display_unit(name, lacking)[0] // 100)
     less = min(asked, -(-lacking // step) * step)
 
-    def change(pod: Pod) -> Pod:
-        overhead = amount(name, str(pod.spec.overhead.get(name, 0)))
+    def apply_to_pod(pod: Pod) -> Pod:
+        overhead = parse_amount(name, str(pod.spec.overhead.get(name, 0)))
         rest = max(0, asked - less - overhead)
         own = pod.spec.resources or ResourceRequirements()
         requests = {**own.requests, name: f"{rest}m" if name == CPU else str(rest)}
         return _with_spec(pod, resources=replace(own, requests=requests))
 
-    def patch(spec: Json) -> Json:
-        def request(container: Json) -> int:
+    def build_patch(spec: Json) -> Json:
+        def container_request(container: Json) -> int:
             own = container.get("resources", {})
-            return amount(name, str((own.get("limits", {}) | own.get("requests", {})).get(name, 0)))
+            return parse_amount(
+                name, str((own.get("limits", {}) | own.get("requests", {})).get(name, 0))
+            )
 
-        largest = max(spec["containers"], key=request)
-        is_whole = sum(map(request, spec["containers"])) == asked
-        if name not in (CPU, MEMORY, EPHEMERAL) or not is_whole or request(largest) <= less:
+        largest = max(spec["containers"], key=container_request)
+        is_whole = sum(map(container_request, spec["containers"])) == asked
+        if (
+            name not in (CPU, MEMORY, EPHEMERAL)
+            or not is_whole
+            or container_request(largest) <= less
+        ):
             return {}
-        requests = {name: _floor_text(name, request(largest) - less)}
+        requests = {name: _format_rounded_down(name, container_request(largest) - less)}
         return {"containers": [{"name": largest["name"], "resources": {"requests": requests}}]}
 
-    def shared(count: int) -> Change:
-        return request_less(name, asked, asked - (asked - lacking) // count)
+    def split_among_pods(count: int) -> ProposedChange:
+        return propose_lower_request(name, asked, asked - (asked - lacking) // count)
 
     what = "CPU" if name == CPU else name
-    text = f"lower the {what} request from {amount_text(name, asked)} to {_floor_text(name, asked - less)}"
+    text = f"lower the {what} request from {amount_text(name, asked)} to {_format_rounded_down(name, asked - less)}"
     if less == asked:
         text = f"remove the {what} request"
     caution = f"the pod is then guaranteed less {what} than its author asked for"
-    return Change(
-        text, 1 + 3 * less / asked, pod=change, patch=patch, caution=caution, shared=shared
+    return ProposedChange(
+        text,
+        1 + 3 * less / asked,
+        pod=apply_to_pod,
+        patch=build_patch,
+        caution=caution,
+        shared=split_among_pods,
     )
 
 
-def _floor_text(name: str, value: int) -> str:
+def _format_rounded_down(name: str, value: int) -> str:
     """Return a quantity that is not above `value`, without a fraction of a byte."""
-    size, suffix = _unit(name, value)
+    size, suffix = _display_unit(name, value)
     if size > 1 << 20 and value % size:
-        size, suffix = _unit(name, size - 1)
+        size, suffix = _display_unit(name, size - 1)
     return amount_text(name, value) if name == CPU else f"{value // size}{suffix}"
 
 
 _UNITS: Final = ((1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki"))
 
 
-def _unit(name: str, value: int) -> tuple[int, str]:
+def _display_unit(name: str, value: int) -> tuple[int, str]:
     """Return (size, suffix) of the unit for showing `value` of the resource `name`."""
     if name == CPU:
         return 1000, ""
@@ -194,15 +205,15 @@ def _unit(name: str, value: int) -> tuple[int, str]:
 
 def amount_text(name: str, value: int) -> str:
     """Return an amount of a resource as a short quantity: `0.5`, `1.25Gi`."""
-    size, suffix = _unit(name, value)
+    size, suffix = _display_unit(name, value)
     digits = 3 if name == CPU else 2
     number = f"{value / size:.{digits}f}"
     return number.rstrip("0").rstrip(".") + suffix
 
 
-def other_port(number: int) -> Change:
+def propose_other_host_port(number: int) -> ProposedChange:
     """Propose that the pod stops using the host port `number`."""
-    return Change(
+    return ProposedChange(
         f"use a hostPort other than {number}", OTHER_PORT, pod=partial(without_port, number=number)
     )
 
@@ -216,35 +227,37 @@ def without_port(pod: Pod, number: int) -> Pod:
     return _with_spec(pod, containers=containers)
 
 
-def correct(requirement: LabelSelectorRequirement, value: str) -> Change:
+def propose_selector_correction(
+    requirement: LabelSelectorRequirement, value: str
+) -> ProposedChange:
     """Propose to replace a misspelt value in the pod's `nodeSelector` with `value`."""
 
-    def change(pod: Pod) -> Pod:
+    def apply_to_pod(pod: Pod) -> Pod:
         return _with_spec(pod, node_selector={**pod.spec.node_selector, requirement.key: value})
 
     text = f"change nodeSelector {requirement_text(requirement)} to {value}"
-    return Change(
-        text, SPELLING, pod=change, patch=lambda _: {"nodeSelector": {requirement.key: value}}
+    return ProposedChange(
+        text, SPELLING, pod=apply_to_pod, patch=lambda _: {"nodeSelector": {requirement.key: value}}
     )
 
 
-def unrequire(requirement: LabelSelectorRequirement) -> Change:
+def propose_dropping_requirement(requirement: LabelSelectorRequirement) -> ProposedChange:
     """Propose to drop `requirement` from the pod's `nodeSelector` or node affinity."""
 
-    def change(pod: Pod) -> Pod:
+    def apply_to_pod(pod: Pod) -> Pod:
         spec = pod.spec
         selector = {k: v for k, v in spec.node_selector.items() if k != requirement.key}
         if spec.node_selector != selector or spec.affinity is None:
             return _with_spec(pod, node_selector=selector)
         return _with_spec(pod, affinity=replace(spec.affinity, node_affinity=None))
 
-    def patch(spec: Json) -> Json:
+    def build_patch(spec: Json) -> Json:
         is_selector = requirement.key in spec.get("nodeSelector", ())
         return {"nodeSelector": {requirement.key: None}} if is_selector else {}
 
     text = f"stop requiring the node label {requirement_text(requirement)}"
     caution = "the pod may then run on nodes that its author ruled out"
-    return Change(text, RELAX, pod=change, patch=patch, caution=caution)
+    return ProposedChange(text, RELAX, pod=apply_to_pod, patch=build_patch, caution=caution)
 
 
 def requirement_text(requirement: LabelSelectorRequirement) -> str:
@@ -254,14 +267,14 @@ def requirement_text(requirement: LabelSelectorRequirement) -> str:
     return format_requirement(requirement.key, operator, requirement.values, ", ")
 
 
-def spread_softly(constraint: TopologySpreadConstraint) -> Change:
+def propose_schedule_anyway(constraint: TopologySpreadConstraint) -> ProposedChange:
     """Propose to make a topology spread constraint `ScheduleAnyway`."""
 
-    def change(pod: Pod) -> Pod:
+    def apply_to_pod(pod: Pod) -> Pod:
         others = [c for c in pod.spec.topology_spread_constraints if c != constraint]
         return _with_spec(pod, topology_spread_constraints=others)
 
-    def patch(spec: Json) -> Json:
+    def build_patch(spec: Json) -> Json:
         soft = {"topologyKey": constraint.topology_key, "whenUnsatisfiable": "ScheduleAnyway"}
         keys = [each["topologyKey"] for each in spec.get("topologySpreadConstraints", ())]
         return (
@@ -271,19 +284,19 @@ def spread_softly(constraint: TopologySpreadConstraint) -> Change:
         )
 
     text = f"set whenUnsatisfiable to ScheduleAnyway in the constraint on {constraint.topology_key}"
-    return Change(text, RELAX, pod=change, patch=patch, caution=_CROWDED)
+    return ProposedChange(text, RELAX, pod=apply_to_pod, patch=build_patch, caution=_CROWDED)
 
 
-def prefer(field: str) -> Change:
+def propose_preferred_affinity(field: str) -> ProposedChange:
     """Propose to make `podAffinity` or `podAntiAffinity` preferred instead of required."""
 
-    def change(pod: Pod) -> Pod:
+    def apply_to_pod(pod: Pod) -> Pod:
         affinity = pod.spec.affinity or Affinity()
         if field == "podAffinity":
             return _with_spec(pod, affinity=replace(affinity, pod_affinity=None))
         return _with_spec(pod, affinity=replace(affinity, pod_anti_affinity=None))
 
-    def patch(spec: Json) -> Json:
+    def build_patch(spec: Json) -> Json:
         own = spec.get("affinity", {}).get(field, {})
         terms = [{"weight": 100, "podAffinityTerm": each} for each in own.get(_REQUIRED, ())]
         moved = {_REQUIRED: None, _PREFERRED: [*own.get(_PREFERRED, ()), *terms]}
@@ -292,11 +305,11 @@ def prefer(field: str) -> Change:
     caution = (
         _CROWDED if field == "podAntiAffinity" else "the pod may then run apart from those pods"
     )
-    return Change(
+    return ProposedChange(
         f"make {field} preferred instead of required",
         RELAX,
-        pod=change,
-        patch=patch,
+        pod=apply_to_pod,
+        patch=build_patch,
         caution=caution,
     )
 
@@ -304,27 +317,27 @@ def prefer(field: str) -> Change:
 # -- of a node ---------------------------------------------------------------------------
 
 
-def uncordon(name: str) -> Change:
+def propose_uncordon(name: str) -> ProposedChange:
     """Propose to uncordon the node `name`."""
 
-    def change(node: Node) -> Node:
+    def apply_to_node(node: Node) -> Node:
         taints = [taint for taint in node.spec.taints if taint.key != CORDONED]
         return replace(node, spec=replace(node.spec, unschedulable=False, taints=taints))
 
-    return Change(
+    return ProposedChange(
         f"uncordon node {name}",
         UNCORDON,
-        node=change,
+        node=apply_to_node,
         node_patch={"spec": {"unschedulable": None}},
         command=("uncordon", f"node/{name}"),
         caution="the node may be cordoned for maintenance",
     )
 
 
-def recover(name: str, taint: Taint) -> Change:
+def propose_node_recovery(name: str, taint: Taint) -> ProposedChange:
     """Propose to wait until the node `name` recovers from the condition that `taint` reports."""
     text = f"wait until node {name} {NODE_STATES[taint.key]}"
-    return Change(text, RECOVERY, node=partial(_without_taint, taint=taint))
+    return ProposedChange(text, RECOVERY, node=partial(_without_taint, taint=taint))
 
 
 def _without_taint(node: Node, taint: Taint) -> Node:
@@ -332,17 +345,17 @@ def _without_taint(node: Node, taint: Taint) -> Node:
     return replace(node, spec=replace(node.spec, taints=taints))
 
 
-def one_pod_fewer(name: str, pods: int) -> Change:
+def propose_one_pod_fewer(name: str, pods: int) -> ProposedChange:
     """Propose to take one pod off the node `name`, which has reached its pod limit."""
 
-    def change(node: Node) -> Node:
+    def apply_to_node(node: Node) -> Node:
         allocatable = {**node.status.allocatable, "pods": str(pods + 1)}
         return replace(node, status=replace(node.status, allocatable=allocatable))
 
-    return Change(f"remove one pod from node {name}", ANOTHER_NODE, node=change)
+    return ProposedChange(f"remove one pod from node {name}", ANOTHER_NODE, node=apply_to_node)
 
 
-def label(name: str, requirement: LabelSelectorRequirement) -> Change:
+def propose_node_label(name: str, requirement: LabelSelectorRequirement) -> ProposedChange:
     """Propose a node like `name` that meets `requirement`.
 
     There is no command: a label may stand for a node's group or hardware, and other pods rely on it.
@@ -351,17 +364,17 @@ def label(name: str, requirement: LabelSelectorRequirement) -> Change:
     """
     domain, _, _ = requirement.key.rpartition("/")
     if requirement.operator not in ("In", "Exists") or domain.endswith(_OWNED_LABELS):
-        return unrequire(requirement)
+        return propose_dropping_requirement(requirement)
     value = requirement.values[0] if requirement.values else "true"
 
-    def change(node: Node) -> Node:
+    def apply_to_node(node: Node) -> Node:
         labels = {**node.metadata.labels, requirement.key: value}
         return replace(node, metadata=replace(node.metadata, labels=labels))
 
     pair = f"{requirement.key}={value}"
-    return Change(
+    return ProposedChange(
         f"provide a node like {name} with the label {pair}",
         LABEL,
-        node=change,
+        node=apply_to_node,
         adds_node=True,
     )

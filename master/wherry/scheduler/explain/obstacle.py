@@ -1,6 +1,6 @@
 """Details of why a plugin rejects a node, each with a change that would help. Pure.
 
-Only the plugins decide. `obstacles` looks up the facts behind a rejection. Where several parts of
+Only the plugins decide. `find_obstacles` looks up the facts behind a rejection. Where several parts of
 the pod could be the cause, it runs the plugin again on each part.
 """
 
@@ -16,12 +16,17 @@ from wherry.api.selectors import LabelSelector, selector_from
 from wherry.scheduler.affinity import AffinityTerm
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.explain import change
-from wherry.scheduler.explain.change import Change, amount_text, requirement_text, taint_text
-from wherry.scheduler.framework import Cluster, Rejection, is_about
+from wherry.scheduler.explain.change import (
+    ProposedChange,
+    amount_text,
+    requirement_text,
+    taint_text,
+)
+from wherry.scheduler.framework import ClusterView, Rejection, term_selects_pod
 from wherry.scheduler.plugins.inter_pod_affinity import NOT_APART, NOT_NEAR
 from wherry.scheduler.plugins.node_ports import NodePorts
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
-from wherry.scheduler.plugins.taint_toleration import untolerated
+from wherry.scheduler.plugins.taint_toleration import find_untolerated_taint
 
 MAX_VALUES: Final = 3
 """The most values of a label that are listed, to help with a misspelt value."""
@@ -43,11 +48,11 @@ class Obstacle:
     plugin: str
     what: str
     number: str = ""
-    change: Change | None = None
+    change: ProposedChange | None = None
 
 
-def obstacles(
-    pod: PodInfo, info: NodeInfo, cluster: Cluster, rejection: Rejection
+def find_obstacles(
+    pod: PodInfo, info: NodeInfo, cluster: ClusterView, rejection: Rejection
 ) -> Sequence[Obstacle]:
     """Return the obstacles behind a rejection; for an unknown plugin, the plugin's own reasons."""
     describe = _DESCRIBE.get(rejection.plugin)
@@ -55,64 +60,82 @@ def obstacles(
     return found or [Obstacle(rejection.plugin, reason) for reason in rejection.reasons]
 
 
-def _cordoned(_pod: PodInfo, info: NodeInfo, _cluster: Cluster, no: Rejection) -> list[Obstacle]:
-    return [Obstacle(no.plugin, "node is cordoned", "", change.uncordon(info.name))]
+def _cordon_obstacles(
+    _pod: PodInfo, info: NodeInfo, _cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
+    return [Obstacle(no.plugin, "node is cordoned", "", change.propose_uncordon(info.name))]
 
 
-def _tainted(pod: PodInfo, info: NodeInfo, _cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _taint_obstacles(
+    pod: PodInfo, info: NodeInfo, _cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     found = []
     for taint in info.hard_taints:
-        if untolerated(pod.pod.spec.tolerations, (taint,)) is None:
+        if find_untolerated_taint(pod.pod.spec.tolerations, (taint,)) is None:
             continue
         if taint.key == change.CORDONED:
-            found.append(Obstacle(no.plugin, "node is cordoned", "", change.uncordon(info.name)))
+            found.append(
+                Obstacle(no.plugin, "node is cordoned", "", change.propose_uncordon(info.name))
+            )
             continue
         state = taint.key in change.NODE_STATES
-        end = change.recover(info.name, taint) if state else change.tolerate(taint)
+        end = (
+            change.propose_node_recovery(info.name, taint)
+            if state
+            else change.propose_toleration(taint)
+        )
         found.append(Obstacle(no.plugin, f"untolerated taint {taint_text(taint)}", "", end))
     return found
 
 
-def _crowded(pod: PodInfo, info: NodeInfo, _cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _resource_obstacles(
+    pod: PodInfo, info: NodeInfo, _cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     found = []
     for reason in no.reasons:
         name = reason.removeprefix("Insufficient ")
         if name == reason:
             number = f"{len(info.pods)} of at most {info.allocatable.pods} run there"
-            fewer = change.one_pod_fewer(info.name, len(info.pods))
+            fewer = change.propose_one_pod_fewer(info.name, len(info.pods))
             found.append(Obstacle(no.plugin, "too many pods", number, fewer))
             continue
-        asked, capacity = pod.requests.of(name), info.allocatable.of(name)
+        asked, capacity = pod.requests.amount_for(name), info.allocatable.amount_for(name)
         free = max(0, capacity - info.requested(name))
         number = (
             f"requests {amount_text(name, asked)}, "
             f"{amount_text(name, free)} of {amount_text(name, capacity)} free"
         )
-        less = change.request_less(name, asked, asked - free)
+        less = change.propose_lower_request(name, asked, asked - free)
         found.append(Obstacle(no.plugin, f"insufficient {name}", number, less))
     return found
 
 
-def _port_taken(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _host_port_obstacles(
+    pod: PodInfo, info: NodeInfo, cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     found = []
     numbers = {port.port for port in pod.ports}
     for number in sorted(numbers):
         alone = pod.pod
         for other in numbers - {number}:
             alone = change.without_port(alone, other)
-        fits = NodePorts().pre_filter(PodInfo.of(alone), cluster)
+        fits = NodePorts().pre_filter(PodInfo.from_pod(alone), cluster)
         if fits is None or fits(info) is None:
             continue
         holder = next(p.key for p in info.pods.values() if number in {o.port for o in p.ports})
         what = f"host port {number} is taken"
-        found.append(Obstacle(no.plugin, what, f"by pod {holder}", change.other_port(number)))
+        found.append(
+            Obstacle(no.plugin, what, f"by pod {holder}", change.propose_other_host_port(number))
+        )
     return found
 
 
 # -- labels ------------------------------------------------------------------------------
 
 
-def _unlike(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _node_affinity_obstacles(
+    pod: PodInfo, info: NodeInfo, cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     """Return an Obstacle for each label that the node lacks for the pod's node affinity.
 
     `nodeSelector` counts, and the required `nodeAffinity` term with the fewest unmet requirements.
@@ -121,36 +144,46 @@ def _unlike(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> li
     labels = info.node.metadata.labels if info.node is not None else {}
     pairs = spec.node_selector.items()
     wanted = [LabelSelectorRequirement(key=k, operator="In", values=[v]) for k, v in pairs]
-    missing = _unmet(wanted, labels)
+    missing = _unmet_requirements(wanted, labels)
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     if affinity is not None and affinity.required is not None:
         terms = affinity.required.node_selector_terms
         here = {"metadata.name": info.name}
-        possible = [term for term in terms if not _unmet(term.match_fields, here)]
+        possible = [term for term in terms if not _unmet_requirements(term.match_fields, here)]
         if not possible:
             return [Obstacle(no.plugin, ELSEWHERE)]
-        unmet = [_unmet(term.match_expressions, labels) for term in possible]
+        unmet = [_unmet_requirements(term.match_expressions, labels) for term in possible]
         nearest = min(unmet, key=len)
         missing += nearest
     return [
         Obstacle(
             no.plugin,
             f"node label {requirement_text(each)} is missing",
-            _values(each.key, cluster),
-            _relabel(each, info.name, cluster) if each in wanted else change.label(info.name, each),
+            _describe_label_values(each.key, cluster),
+            _propose_label_change(each, info.name, cluster)
+            if each in wanted
+            else change.propose_node_label(info.name, each),
         )
         for each in missing
     ]
 
 
-def _relabel(wanted: LabelSelectorRequirement, node: str, cluster: Cluster) -> Change:
+def _propose_label_change(
+    wanted: LabelSelectorRequirement, node: str, cluster: ClusterView
+) -> ProposedChange:
     """Propose a similar existing label value for `nodeSelector`, or else to label `node`."""
     (value,) = wanted.values
-    close = get_close_matches(value, set(cluster.domains(wanted.key).values()) - {value}, 1)
-    return change.correct(wanted, close[0]) if close else change.label(node, wanted)
+    close = get_close_matches(
+        value, set(cluster.topology_domains(wanted.key).values()) - {value}, 1
+    )
+    return (
+        change.propose_selector_correction(wanted, close[0])
+        if close
+        else change.propose_node_label(node, wanted)
+    )
 
 
-def _unmet(
+def _unmet_requirements(
     requirements: Sequence[LabelSelectorRequirement], labels: Mapping[str, str]
 ) -> list[LabelSelectorRequirement]:
     return [
@@ -160,9 +193,9 @@ def _unmet(
     ]
 
 
-def _values(key: str, cluster: Cluster) -> str:
+def _describe_label_values(key: str, cluster: ClusterView) -> str:
     """Return a sentence that lists the first few values of the label `key` on the nodes."""
-    values = sorted(set(cluster.domains(key).values()))
+    values = sorted(set(cluster.topology_domains(key).values()))
     if not values:
         return f"no node has the label {key}"
     more = ", ..." if len(values) > MAX_VALUES else ""
@@ -172,50 +205,56 @@ def _values(key: str, cluster: Cluster) -> str:
 # -- relations to other pods -------------------------------------------------------------
 
 
-def _skewed(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _topology_spread_obstacles(
+    pod: PodInfo, info: NodeInfo, cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     found = []
     for constraint in pod.pod.spec.topology_spread_constraints:
         spec = replace(pod.pod.spec, topology_spread_constraints=[constraint])
-        alone = PodInfo.of(replace(pod.pod, spec=spec))
+        alone = PodInfo.from_pod(replace(pod.pod, spec=spec))
         fits = PodTopologySpread().pre_filter(alone, cluster)
         if fits is None or fits(info) is None:
             continue
-        key, domain = constraint.topology_key, cluster.domains(constraint.topology_key)
+        key, domain = constraint.topology_key, cluster.topology_domains(constraint.topology_key)
         what, number = f"node label {key} is missing", "a spread constraint names it"
         if info.name in domain:
             what = f"too many matching pods in the same {key}"
             number = f"maxSkew is {constraint.max_skew}, the node is in {domain[info.name]}"
-        found.append(Obstacle(no.plugin, what, number, change.spread_softly(constraint)))
+        found.append(Obstacle(no.plugin, what, number, change.propose_schedule_anyway(constraint)))
     return found
 
 
-def _related(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> list[Obstacle]:
+def _pod_affinity_obstacles(
+    pod: PodInfo, info: NodeInfo, cluster: ClusterView, no: Rejection
+) -> list[Obstacle]:
     (reason,) = no.reasons
     if reason == NOT_NEAR:
         wanted = ", ".join(_term_text(term) for term in pod.terms.near)
         what = f"no pod matches its podAffinity ({wanted})"
-        return [Obstacle(no.plugin, what, "", change.prefer("podAffinity"))]
+        return [Obstacle(no.plugin, what, "", change.propose_preferred_affinity("podAffinity"))]
     if reason == NOT_APART:
         for term in pod.terms.apart:
             there = [
-                p for p in _beside(term.topology_key, info, cluster) if is_about(term, p, cluster)
+                p
+                for p in _pods_in_same_domain(term.topology_key, info, cluster)
+                if term_selects_pod(term, p, cluster)
             ]
             if there:
                 what = f"podAntiAffinity keeps it away from pods {_term_text(term)}"
-                relaxed = change.prefer("podAntiAffinity")
+                relaxed = change.propose_preferred_affinity("podAntiAffinity")
                 return [Obstacle(no.plugin, what, f"such as {there[0].key}", relaxed)]
         return []
-    for key in sorted({term.topology_key for term in cluster.keeping_apart}):
-        for other in _beside(key, info, cluster):
+    for key in sorted({term.topology_key for term in cluster.anti_affinity_terms}):
+        for other in _pods_in_same_domain(key, info, cluster):
             terms = [term for term in other.terms.apart if term.topology_key == key]
-            if any(is_about(term, pod, cluster) for term in terms):
+            if any(term_selects_pod(term, pod, cluster) for term in terms):
                 return [Obstacle(no.plugin, "podAntiAffinity of a pod there", f"of {other.key}")]
     return []
 
 
-def _beside(key: str, info: NodeInfo, cluster: Cluster) -> Iterator[PodInfo]:
+def _pods_in_same_domain(key: str, info: NodeInfo, cluster: ClusterView) -> Iterator[PodInfo]:
     """Yield the pods on all nodes that share the node `info`'s value of the label `key`."""
-    domains = cluster.domains(key)
+    domains = cluster.topology_domains(key)
     mine = domains.get(info.name)
     for node in cluster.nodes if mine is not None else ():
         if domains.get(node.name) == mine:
@@ -243,13 +282,13 @@ def selector_text(selector: LabelSelector | None) -> str:
 
 
 _DESCRIBE: Final[
-    Mapping[str, Callable[[PodInfo, NodeInfo, Cluster, Rejection], Sequence[Obstacle]]]
+    Mapping[str, Callable[[PodInfo, NodeInfo, ClusterView, Rejection], Sequence[Obstacle]]]
 ] = {
-    "NodeUnschedulable": _cordoned,
-    "TaintToleration": _tainted,
-    "NodeAffinity": _unlike,
-    "NodePorts": _port_taken,
-    "NodeResourcesFit": _crowded,
-    "PodTopologySpread": _skewed,
-    "InterPodAffinity": _related,
+    "NodeUnschedulable": _cordon_obstacles,
+    "TaintToleration": _taint_obstacles,
+    "NodeAffinity": _node_affinity_obstacles,
+    "NodePorts": _host_port_obstacles,
+    "NodeResourcesFit": _resource_obstacles,
+    "PodTopologySpread": _topology_spread_obstacles,
+    "InterPodAffinity": _pod_affinity_obstacles,
 }

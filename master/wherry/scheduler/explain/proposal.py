@@ -15,12 +15,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import rejection_on
-from wherry.scheduler.explain.change import ANOTHER_NODE, CORDONED, NODE_STATES, Change
+from wherry.scheduler.explain.change import ANOTHER_NODE, CORDONED, NODE_STATES, ProposedChange
 from wherry.scheduler.explain.obstacle import Obstacle
-from wherry.scheduler.explain.verdicts import explain
+from wherry.scheduler.explain.verdicts import node_verdicts
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.pod_topology_spread import HOSTNAME
 from wherry.scheduler.views import Node
@@ -35,7 +35,7 @@ _ANOTHER: Final = "another-node"
 class Proposal:
     """Changes that together let a pod fit on `node`; "" stands for a node to be added."""
 
-    changes: tuple[Change, ...]
+    changes: tuple[ProposedChange, ...]
     node: str = ""
 
     @property
@@ -49,8 +49,8 @@ class Proposal:
         return len(self.changes), sum(change.cost for change in self.changes)
 
 
-def propose(
-    pod: PodInfo, cache: Cache, profile: Profile, found: Mapping[str, Sequence[Obstacle]]
+def propose_changes(
+    pod: PodInfo, cache: SchedulerCache, profile: Profile, found: Mapping[str, Sequence[Obstacle]]
 ) -> list[Proposal]:
     """Return proposals that make `pod` schedulable, one per set of obstacles, cheapest first.
 
@@ -68,15 +68,17 @@ def propose(
             plans.append((Proposal(tuple(changes.values()), node), kinds))
     proven: dict[frozenset[str], Proposal] = {}
     for plan, kinds in sorted(plans, key=lambda each: (each[0].cost, each[0].node))[:_MAX_TRIALS]:
-        if kinds not in proven and _is_enough(plan, pod, cache, profile):
+        if kinds not in proven and _fits_after_changes(plan, pod, cache, profile):
             proven[kinds] = plan
             if len(proven) == MAX_PROPOSALS:
                 break
-    another = _another_node(pod, cache, profile)
+    another = _propose_new_node(pod, cache, profile)
     return sorted([*proven.values(), *another], key=lambda p: p.cost)[:MAX_PROPOSALS]
 
 
-def _is_enough(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile) -> bool:
+def _fits_after_changes(
+    plan: Proposal, pod: PodInfo, cache: SchedulerCache, profile: Profile
+) -> bool:
     """Ask the plugins whether the pod fits once the changes are made."""
     info = cache.node(plan.node)
     if info is None or info.node is None:
@@ -87,12 +89,14 @@ def _is_enough(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile) -> 
         after, changed = change.node(after), change.pod(changed)
     try:
         cache.set_node(after)
-        return rejection_on(info, PodInfo.of(changed), cache, profile) is None
+        return rejection_on(info, PodInfo.from_pod(changed), cache, profile) is None
     finally:
         cache.set_node(before)
 
 
-def has_room(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile, count: int) -> bool:
+def has_room_for_replicas(
+    plan: Proposal, pod: PodInfo, cache: SchedulerCache, profile: Profile, count: int
+) -> bool:
     """Tell whether `count` copies of the pod fit, on any nodes, once the changes are made."""
     info = cache.node(plan.node)
     if info is None or info.node is None:
@@ -104,10 +108,10 @@ def has_room(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile, count
     try:
         cache.set_node(after)
         for uid in uids:
-            copy = PodInfo.of(
+            copy = PodInfo.from_pod(
                 replace(changed, metadata=replace(changed.metadata, name=uid, uid=uid))
             )
-            best = explain(copy, cache, profile)[0]
+            best = node_verdicts(copy, cache, profile)[0]
             if not best.fits:
                 return False
             cache.set_pod(copy, best.node)
@@ -118,28 +122,28 @@ def has_room(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile, count
             cache.remove_pod(uid)
 
 
-def _another_node(pod: PodInfo, cache: Cache, profile: Profile) -> list[Proposal]:
+def _propose_new_node(pod: PodInfo, cache: SchedulerCache, profile: Profile) -> list[Proposal]:
     """Propose to add a node like an existing one, if the pod would fit on an empty copy."""
     shapes: dict[str, Node] = {}
     for info in cache.nodes:
         if info.node is not None and len(shapes) < _MAX_SHAPES:
-            fresh = _fresh(info.node)
+            fresh = _fresh_node_copy(info.node)
             shapes.setdefault(
                 repr((fresh.metadata.labels, fresh.spec, info.allocatable)), info.node
             )
     for node in shapes.values():
-        cache.set_node(_fresh(node))
+        cache.set_node(_fresh_node_copy(node))
         try:
             another = cache.node(_ANOTHER)
             if another is not None and rejection_on(another, pod, cache, profile) is None:
-                change = Change(f"add a node like {node.metadata.name}", ANOTHER_NODE)
+                change = ProposedChange(f"add a node like {node.metadata.name}", ANOTHER_NODE)
                 return [Proposal((change,))]
         finally:
             cache.remove_node(_ANOTHER)
     return []
 
 
-def _fresh(node: Node) -> Node:
+def _fresh_node_copy(node: Node) -> Node:
     """Return a new copy of a node: with another name, Ready, and not cordoned."""
     labels = {**node.metadata.labels, HOSTNAME: _ANOTHER}
     taints = [t for t in node.spec.taints if t.key not in (CORDONED, *NODE_STATES)]

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.framework import Cluster, NodeFilter, Profile, Rejection
+from wherry.scheduler.framework import ClusterView, NodeFilter, Profile, Rejection
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class NodeVerdict:
     """The plugins' rejections or scores of one node for one pod.
 
     Attributes:
@@ -31,28 +31,28 @@ class Verdict:
         return not self.rejections
 
     @property
-    def total(self) -> int:
+    def total_score(self) -> int:
         """Return the sum of the node's weighted scores from all plugins."""
         return sum(self.scores.values())
 
 
-def explain(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[Verdict]:
+def node_verdicts(pod: PodInfo, cluster: ClusterView, profile: Profile) -> list[NodeVerdict]:
     """Return the verdict on each node: the best node first, the rejected nodes last."""
-    filters, everywhere = _filters(pod, cluster, profile)
+    filters, everywhere = _prepare_filters(pod, cluster, profile)
     fitting: list[NodeInfo] = []
-    rejected: list[Verdict] = []
+    rejected: list[NodeVerdict] = []
     for info in cluster.nodes:
         said = (*everywhere, *(no for fits in filters if (no := fits(info)) is not None))
         if said:
-            rejected.append(Verdict(info.name, said))
+            rejected.append(NodeVerdict(info.name, said))
         else:
             fitting.append(info)
-    scored = _scored(pod, fitting, cluster, profile)
-    return [*sorted(scored, key=lambda v: (-v.total, v.node)), *rejected]
+    scored = _score_feasible_nodes(pod, fitting, cluster, profile)
+    return [*sorted(scored, key=lambda v: (-v.total_score, v.node)), *rejected]
 
 
-def _filters(
-    pod: PodInfo, cluster: Cluster, profile: Profile
+def _prepare_filters(
+    pod: PodInfo, cluster: ClusterView, profile: Profile
 ) -> tuple[list[NodeFilter], list[Rejection]]:
     """Return the filters, and the rejections that hold for every node."""
     filters: list[NodeFilter] = []
@@ -66,11 +66,11 @@ def _filters(
     return filters, everywhere
 
 
-def _scored(
-    pod: PodInfo, feasible: list[NodeInfo], cluster: Cluster, profile: Profile
-) -> list[Verdict]:
+def _score_feasible_nodes(
+    pod: PodInfo, feasible: list[NodeInfo], cluster: ClusterView, profile: Profile
+) -> list[NodeVerdict]:
     scores: list[dict[str, int]] = [{} for _ in feasible]
     for plugin, weight in profile.scores if feasible else ():
         for own, score in zip(scores, plugin.score(pod, feasible, cluster) or (), strict=False):
             own[plugin.name] = weight * score
-    return [Verdict(info.name, (), own) for info, own in zip(feasible, scores, strict=True)]
+    return [NodeVerdict(info.name, (), own) for info, own in zip(feasible, scores, strict=True)]

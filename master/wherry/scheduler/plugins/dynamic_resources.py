@@ -10,23 +10,23 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.api.objects import Node, Pod
-from wherry.api.objects.pod import PodResourceClaim, not_made_for
+from wherry.api.objects.pod import PodResourceClaim, why_not_claim_owner
 from wherry.api.objects.resource_claim import (
     MAX_CONSUMERS,
     ResourceClaim,
     claim_name,
     resource_claim_keys,
 )
-from wherry.scheduler.binding.reservation import PreBindError, Writes
-from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.binding.reservation import PreBindError, PreBindStep
+from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.devices.allocator import Allocator, Picks, in_use
+from wherry.scheduler.devices.allocator import Allocator, Picks, allocated_devices
 from wherry.scheduler.devices.inventory import Inventory
 from wherry.scheduler.devices.result import allocation_of
 from wherry.scheduler.devices.status import ClaimWrites
-from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.plugins.node_affinity import selected_by
-from wherry.scheduler.plugins.normalize import scaled
+from wherry.scheduler.framework import ClusterEvent, ClusterView, NodeFilter, Rejection
+from wherry.scheduler.plugins.node_affinity import compile_node_selector
+from wherry.scheduler.plugins.normalize import normalize_scores
 
 ELSEWHERE: Final = "resourceclaim not available on the node"
 _MAX_ALTERNATIVES: Final = 8
@@ -40,50 +40,55 @@ class DynamicResources:
     wakes: ClusterEvent = ClusterEvent.DEVICE
     local: bool = False
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | Rejection | None:
         """Reject nodes that do not reach the allocated devices, or lack free ones."""
         if not pod.pod.spec.resource_claims:
             return None
         known = cluster.claimable
         for entry in pod.pod.spec.resource_claims:
-            if why := _unusable(pod.pod, entry, known):
-                return self._reject(why)
-        claims = _claims(pod.pod, known)
-        allocated = [selected_by(a.node_selector) for c in claims if (a := c.status.allocation)]
-        allocator = _allocator(claims, known)
+            if why := _why_claim_unusable(pod.pod, entry, known):
+                return self._rejection(why)
+        claims = _pod_resource_claims(pod.pod, known)
+        allocated = [
+            compile_node_selector(a.node_selector) for c in claims if (a := c.status.allocation)
+        ]
+        allocator = _build_allocator(claims, known)
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             if info.node is None or not all(reaches(info.node) for reaches in allocated):
-                return self._reject(ELSEWHERE)
+                return self._rejection(ELSEWHERE)
             picks = allocator.allocate(info.node)
-            return self._reject(picks) if isinstance(picks, str) else None
+            return self._rejection(picks) if isinstance(picks, str) else None
 
-        return fits
+        return filter_node
 
     def score(
-        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: ClusterView
     ) -> Sequence[int] | None:
         """Prefer nodes that have the earlier alternatives of `firstAvailable`."""
         if not pod.pod.spec.resource_claims:
             return None
-        claims = _claims(pod.pod, cluster.claimable)
+        claims = _pod_resource_claims(pod.pod, cluster.claimable)
         if not any(r.first_available for c in claims for r in c.spec.devices.requests):
             return None
-        allocator = _allocator(claims, cluster.claimable)
-        ranks = [_rank(allocator.allocate(info.node)) if info.node else 0 for info in nodes]
+        allocator = _build_allocator(claims, cluster.claimable)
+        ranks = [
+            _first_available_rank(allocator.allocate(info.node)) if info.node else 0
+            for info in nodes
+        ]
         worst = min(ranks)
-        return scaled([rank - worst for rank in ranks])
+        return normalize_scores([rank - worst for rank in ranks])
 
-    def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
+    def reserve(self, pod: PodInfo, node: Node, cluster: ClusterView) -> PreBindStep | None:
         """Assume the allocations of the pod's ResourceClaims, and return their PreBind writes.
 
         Existing allocations are assumed too, since their last consumer may be terminating. Return
         None if the pod has no claims.
         """
         known = cluster.claimable
-        if not (claims := _claims(pod.pod, known)):
+        if not (claims := _pod_resource_claims(pod.pod, known)):
             return None
-        picks = _allocator(claims, known).allocate(node)
+        picks = _build_allocator(claims, known).allocate(node)
         if isinstance(picks, str):
             raise PreBindError(picks)
         assumed = []
@@ -94,30 +99,37 @@ class DynamicResources:
             assumed.append(replace(claim, status=replace(claim.status, allocation=allocation)))
             known.resource_claims.assume(pod.uid, claim.metadata.key, assumed[-1])
         writes = ClaimWrites(pod.pod.metadata, assumed, known.resource_claims)
-        return Writes(self.name, writes.reserve)
+        return PreBindStep(self.name, writes.reserve)
 
-    def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
+    def unreserve(self, pod: PodInfo, cluster: ClusterView) -> PreBindStep | None:
         """Release the claims that an earlier attempt reserved on a node that no longer fits."""
         known = cluster.claimable
-        held = [claim for claim in _claims(pod.pod, known) if claim.is_reserved_for(pod.uid)]
+        held = [
+            claim
+            for claim in _pod_resource_claims(pod.pod, known)
+            if claim.is_reserved_for(pod.uid)
+        ]
         writes = ClaimWrites(pod.pod.metadata, held, known.resource_claims)
-        return Writes(self.name, writes.release) if held else None
+        return PreBindStep(self.name, writes.release) if held else None
 
-    def _reject(self, reason: str) -> Rejection:
+    def _rejection(self, reason: str) -> Rejection:
         return Rejection(self.name, (reason,), resolvable=False)
 
 
-def _claims(pod: Pod, known: Claimable) -> list[ResourceClaim]:
+def _pod_resource_claims(pod: Pod, known: ClaimCaches) -> list[ResourceClaim]:
     return list(filter(None, map(known.resource_claims.get, resource_claim_keys(pod))))
 
 
-def _allocator(claims: Sequence[ResourceClaim], known: Claimable) -> Allocator:
+def _build_allocator(claims: Sequence[ResourceClaim], known: ClaimCaches) -> Allocator:
     pending = [claim for claim in claims if claim.status.allocation is None]
-    inventory, used = known.slices.derived(Inventory), known.resource_claims.derived(in_use)
+    inventory, used = (
+        known.slices.memoize_derived(Inventory),
+        known.resource_claims.memoize_derived(allocated_devices),
+    )
     return Allocator(pending, known.device_classes.watched, inventory, used)
 
 
-def _unusable(pod: Pod, entry: PodResourceClaim, known: Claimable) -> str:
+def _why_claim_unusable(pod: Pod, entry: PodResourceClaim, known: ClaimCaches) -> str:
     """Return why a claim keeps the pod from every node, "" if it does not."""
     meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
     if name is None:
@@ -127,7 +139,7 @@ def _unusable(pod: Pod, entry: PodResourceClaim, known: Claimable) -> str:
         return name and f'could not find ResourceClaim "{meta.namespace}/{name}"'
     if claim.metadata.deleting:
         return f'resourceclaim "{name}" is being deleted'
-    foreign = not_made_for(meta, "ResourceClaim", claim.metadata)
+    foreign = why_not_claim_owner(meta, "ResourceClaim", claim.metadata)
     if foreign and entry.resource_claim_template_name:
         return foreign
     if len(claim.status.reserved_for) >= MAX_CONSUMERS and not claim.is_reserved_for(meta.uid):
@@ -141,7 +153,7 @@ def _unusable(pod: Pod, entry: PodResourceClaim, known: Claimable) -> str:
     return "" if claim.status.allocation else next(missing, "")
 
 
-def _rank(picks: Picks | str) -> int:
+def _first_available_rank(picks: Picks | str) -> int:
     if isinstance(picks, str):
         return 0
     chosen = {(pick.claim.metadata.key, pick.name): pick for pick in picks}

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.cache.node_set import NodeSet, Partition, added, merged
-from wherry.scheduler.framework import MAX_NODE_SCORE, Cluster
+from wherry.scheduler.cache.node_set import NodeSet, Partition, merge_partitions, weighted_sum
+from wherry.scheduler.framework import MAX_NODE_SCORE, ClusterView
 
 LEAST_BYTES: Final = 23 * 1024 * 1024
 MAX_BYTES: Final = 1000 * 1024 * 1024
@@ -25,13 +25,15 @@ class ImageLocality:
     local: bool = False
 
     def score(
-        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: ClusterView
     ) -> Sequence[int] | None:
         """Score each node by the bytes of the pod's images that it has; None if no node has any.
 
         Up to 23 MiB in total scores 0, and 1000 MiB per container scores 100.
         """
-        found = [(cluster.image_sizes(image), share) for image, share in _pulled(pod, cluster)]
+        found = [
+            (cluster.image_sizes(image), share) for image, share in _images_on_nodes(pod, cluster)
+        ]
         if not found:
             return None
         return [
@@ -39,26 +41,30 @@ class ImageLocality:
             for info in nodes
         ]
 
-    def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
+    def score_sets(
+        self, pod: PodInfo, nodes: NodeSet, cluster: ClusterView
+    ) -> Partition[int] | None:
         """Score as `score` does, once for all nodes that have the same images."""
-        found = _pulled(pod, cluster)
+        found = _images_on_nodes(pod, cluster)
         if not found:
             return None
         sums = {0: nodes}
         for image, share in found:
-            sizes = cluster.by_image_size(image).items()
-            sums = added(sums, merged((int(size * share), part) for size, part in sizes))
-        return merged((_score(size, pod), part) for size, part in sums.items())
+            sizes = cluster.nodes_by_image_size(image).items()
+            sums = weighted_sum(
+                sums, merge_partitions((int(size * share), part) for size, part in sizes)
+            )
+        return merge_partitions((_score(size, pod), part) for size, part in sums.items())
 
 
-def _pulled(pod: PodInfo, cluster: Cluster) -> list[tuple[str, float]]:
+def _images_on_nodes(pod: PodInfo, cluster: ClusterView) -> list[tuple[str, float]]:
     """Return the pod's images that any node has, each with the share of nodes that have it."""
     spec = pod.pod.spec
     images = [container.image for container in (*spec.init_containers, *spec.containers)]
     images += [volume.image.reference for volume in spec.volumes if volume.image]
     return [
         (image, len(sizes) / len(cluster.nodes))
-        for image in map(_full_name, images)
+        for image in map(_with_default_tag, images)
         if (sizes := cluster.image_sizes(image))
     ]
 
@@ -70,6 +76,6 @@ def _score(size: int, pod: PodInfo) -> int:
     )
 
 
-def _full_name(image: str) -> str:
+def _with_default_tag(image: str) -> str:
     """Add the tag that a runtime reports for an image without one."""
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"

@@ -14,11 +14,11 @@ from wherry.scheduler.affinity import AffinityTerm
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
-    Cluster,
     ClusterEvent,
+    ClusterView,
     NodeFilter,
     Rejection,
-    is_about,
+    term_selects_pod,
 )
 
 NOT_NEAR: Final = "node(s) didn't match pod affinity rules"
@@ -54,14 +54,20 @@ class InterPodAffinity:
         | ClusterEvent.POD_GONE
     )
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject nodes in topology domains that required pod (anti-)affinity rules out."""
-        if not (pod.terms.near or pod.terms.apart or cluster.keeping_apart):
+        if not (pod.terms.near or pod.terms.apart or cluster.anti_affinity_terms):
             return None
-        near = None if not pod.terms.near else _near(pod, cluster)
-        apart = _domains(((t, _selected((t,), cluster)) for t in pod.terms.apart), cluster)
-        unwanted = _domains(
-            ((t, (on,)) for t, on in cluster.keeping_apart.items() if is_about(t, pod, cluster)),
+        near = None if not pod.terms.near else _required_affinity_domains(pod, cluster)
+        apart = _occupied_domains(
+            ((t, _matching_pod_counts((t,), cluster)) for t in pod.terms.apart), cluster
+        )
+        unwanted = _occupied_domains(
+            (
+                (t, (on,))
+                for t, on in cluster.anti_affinity_terms.items()
+                if term_selects_pod(t, pod, cluster)
+            ),
             cluster,
         )
         if near is None and not apart and not unwanted:
@@ -70,7 +76,7 @@ class InterPodAffinity:
         not_apart = Rejection(self.name, (NOT_APART,))
         not_wanted = Rejection(self.name, (NOT_WANTED,))
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             labels = info.node.metadata.labels if info.node is not None else {}
             if near and not all(labels.get(key) in values for key, values in near):
                 return not_near
@@ -80,26 +86,28 @@ class InterPodAffinity:
                 return not_wanted
             return None
 
-        return fits
+        return filter_node
 
     def score(
-        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: ClusterView
     ) -> Sequence[int] | None:
         """Sum the weights of the preferred terms that a node meets: the pod's and other pods'."""
-        if not pod.terms.wishes and (self.ignore_preferred or not cluster.drawing):
+        if not pod.terms.wishes and (self.ignore_preferred or not cluster.scored_affinity_terms):
             return None
         sums: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
         for term, weight, _ in pod.terms.wishes:
-            _weigh(sums, term, weight, _selected((term,), cluster), cluster)
-        for (term, weight, required), on in cluster.drawing.items():
-            if is_about(term, pod, cluster):
-                _weigh(sums, term, self.hard_weight if required else weight, (on,), cluster)
+            _add_term_weights(sums, term, weight, _matching_pod_counts((term,), cluster), cluster)
+        for (term, weight, required), on in cluster.scored_affinity_terms.items():
+            if term_selects_pod(term, pod, cluster):
+                _add_term_weights(
+                    sums, term, self.hard_weight if required else weight, (on,), cluster
+                )
         if not sums:
             return None
         infos = list(nodes)
         raw = [0] * len(infos)
         for key, values in sums.items():
-            domains = cluster.domains(key)
+            domains = cluster.topology_domains(key)
             raw = [
                 total + (values.get(domains[info.name], 0) if info.name in domains else 0)
                 for total, info in zip(raw, infos, strict=True)
@@ -110,55 +118,66 @@ class InterPodAffinity:
         return [MAX_NODE_SCORE * (value - least) // (most - least) for value in raw]
 
 
-def _near(pod: PodInfo, cluster: Cluster) -> list[tuple[str, set[str]]]:
+def _required_affinity_domains(pod: PodInfo, cluster: ClusterView) -> list[tuple[str, set[str]]]:
     """Return (topology key, allowed values) for each required pod affinity term of `pod`.
 
     A placed pod counts only if all terms select it. If there is no such pod and the terms select
     `pod` itself, then `pod` is the first of its group, and every existing value is allowed.
     """
     terms = pod.terms.near
-    selected = list(_selected(terms, cluster))
-    found = [(term.topology_key, _values(term.topology_key, selected, cluster)) for term in terms]
-    if not any(values for _, values in found) and all(is_about(t, pod, cluster) for t in terms):
-        return [(t.topology_key, set(cluster.domains(t.topology_key).values())) for t in terms]
+    selected = list(_matching_pod_counts(terms, cluster))
+    found = [
+        (term.topology_key, _topology_values(term.topology_key, selected, cluster))
+        for term in terms
+    ]
+    if not any(values for _, values in found) and all(
+        term_selects_pod(t, pod, cluster) for t in terms
+    ):
+        return [
+            (t.topology_key, set(cluster.topology_domains(t.topology_key).values())) for t in terms
+        ]
     return found
 
 
-def _selected(terms: Sequence[AffinityTerm], cluster: Cluster) -> Iterator[Mapping[str, int]]:
+def _matching_pod_counts(
+    terms: Sequence[AffinityTerm], cluster: ClusterView
+) -> Iterator[Mapping[str, int]]:
     """Yield the pod counts by node name of each pod group that all `terms` select."""
     for namespace in cluster.namespaces:
         labels = cluster.namespace_labels(namespace)
-        if all(term.covers(namespace, labels) for term in terms):
-            for group, on in cluster.groups(namespace).items():
-                if all(term.selects(dict(group.labels)) for term in terms):
+        if all(term.covers_namespace(namespace, labels) for term in terms):
+            for group, on in cluster.pod_counts_by_group(namespace).items():
+                if all(term.selects_pod(dict(group.labels)) for term in terms):
                     yield on
 
 
-def _values(key: str, where: Iterable[Mapping[str, int]], cluster: Cluster) -> set[str]:
-    domains = cluster.domains(key)
+def _topology_values(
+    key: str, where: Iterable[Mapping[str, int]], cluster: ClusterView
+) -> set[str]:
+    domains = cluster.topology_domains(key)
     return {domains[node] for on in where for node in on if node in domains}
 
 
-def _domains(
-    found: Iterable[tuple[AffinityTerm, Iterable[Mapping[str, int]]]], cluster: Cluster
+def _occupied_domains(
+    found: Iterable[tuple[AffinityTerm, Iterable[Mapping[str, int]]]], cluster: ClusterView
 ) -> Domains:
     """Return, for each topology key, the domains (such as zones) that run a matching pod."""
     result: dict[str, set[str]] = {}
     for term, where in found:
-        values = _values(term.topology_key, where, cluster)
+        values = _topology_values(term.topology_key, where, cluster)
         if values:
             result.setdefault(term.topology_key, set()).update(values)
     return result
 
 
-def _weigh(
+def _add_term_weights(
     sums: Mapping[str, dict[str, int]],
     term: AffinityTerm,
     weight: int,
     where: Iterable[Mapping[str, int]],
-    cluster: Cluster,
+    cluster: ClusterView,
 ) -> None:
-    domains = cluster.domains(term.topology_key)
+    domains = cluster.topology_domains(term.topology_key)
     for on in where:
         for node, count in on.items():
             if node in domains:

@@ -6,8 +6,14 @@ from dataclasses import dataclass
 from wherry.api.objects import Node, NodeSelector
 from wherry.api.objects import NodeAffinity as NodeAffinityView
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.plugins.normalize import scaled
+from wherry.scheduler.framework import (
+    NOWHERE_ELSE,
+    ClusterEvent,
+    ClusterView,
+    NodeFilter,
+    Rejection,
+)
+from wherry.scheduler.plugins.normalize import normalize_scores
 
 NodeTest = Callable[[Node], bool]
 REASON = "node(s) didn't match Pod's node affinity/selector"
@@ -26,27 +32,31 @@ class NodeAffinity:
     added: NodeAffinityView | None = None
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
         """Reject a node that misses a label of nodeSelector, or meets none of the required terms."""
-        enforced = selected_by(self.added.required) if self.added and self.added.required else None
-        matches = required_by(pod)
+        enforced = (
+            compile_node_selector(self.added.required)
+            if self.added and self.added.required
+            else None
+        )
+        matches = required_node_predicate(pod)
         if matches is None and enforced is None:
             return None
         not_enforced = Rejection(self.name, (ENFORCED,), resolvable=False)
         rejection = Rejection(self.name, (REASON,), resolvable=False)
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             if enforced is not None and not (info.node and enforced(info.node)):
                 return not_enforced
             return None if matches is None or (info.node and matches(info.node)) else rejection
 
-        return fits
+        return filter_node
 
     def score(
         self,
         pod: PodInfo,
         nodes: Iterable[NodeInfo],
-        cluster: Cluster,  # noqa: ARG002
+        cluster: ClusterView,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Add the weights of the preferred terms that a node meets."""
         spec = pod.pod.spec
@@ -55,7 +65,7 @@ class NodeAffinity:
         if not wishes:
             return None
         terms = [(wish.preference.compiled(), wish.weight) for wish in wishes]
-        return scaled(
+        return normalize_scores(
             [
                 sum(
                     weight for matches, weight in terms if info.node and matches(info.node.metadata)
@@ -65,7 +75,7 @@ class NodeAffinity:
         )
 
 
-def required_by(pod: PodInfo) -> NodeTest | None:
+def required_node_predicate(pod: PodInfo) -> NodeTest | None:
     """Return a predicate for the pod's `nodeSelector` and required node affinity, or None.
 
     None means that the pod has neither, so every node is allowed.
@@ -76,7 +86,7 @@ def required_by(pod: PodInfo) -> NodeTest | None:
     if not spec.node_selector and required is None:
         return None
     labels = spec.node_selector.items()
-    allows = selected_by(required)
+    allows = compile_node_selector(required)
 
     def matches(node: Node) -> bool:
         if not labels <= node.metadata.labels.items():
@@ -86,7 +96,7 @@ def required_by(pod: PodInfo) -> NodeTest | None:
     return matches
 
 
-def selected_by(required: NodeSelector | None) -> NodeTest:
+def compile_node_selector(required: NodeSelector | None) -> NodeTest:
     """Compile a NodeSelector, whose terms are ORed, into a predicate; None allows all nodes."""
     if required is None:
         return lambda _: True

@@ -5,7 +5,13 @@ from typing import Final
 
 from wherry.api.objects import Taint
 from wherry.scheduler.cache.node_info import PodInfo
-from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.framework import (
+    NOWHERE_ELSE,
+    ClusterEvent,
+    ClusterView,
+    NodeFilter,
+    Rejection,
+)
 
 _CORDONED: Final = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 
@@ -17,7 +23,7 @@ class NodeName:
     name: str = "NodeName"
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
         """Reject every node except the pod's `spec.nodeName`; None if that is empty."""
         wanted = pod.pod.spec.node_name
         if not wanted:
@@ -34,7 +40,7 @@ class NodeUnschedulable:
     name: str = "NodeUnschedulable"
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject nodes that are cordoned."""
         cordoned = cluster.cordoned
         if not cordoned or any(t.tolerates(_CORDONED) for t in pod.pod.spec.tolerations):

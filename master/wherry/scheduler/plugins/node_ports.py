@@ -3,7 +3,13 @@
 from dataclasses import dataclass
 
 from wherry.scheduler.cache.node_info import HostPort, NodeInfo, PodInfo
-from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.framework import (
+    NOWHERE_ELSE,
+    ClusterEvent,
+    ClusterView,
+    NodeFilter,
+    Rejection,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,7 +19,7 @@ class NodePorts:
     name: str = "NodePorts"
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
         """Reject nodes on which one of the pod's host ports is in use."""
         wanted = pod.ports
         if not wanted:
@@ -21,14 +27,14 @@ class NodePorts:
         reason = ("node(s) didn't have free ports for the requested pod ports",)
         rejection = Rejection(self.name, reason)
 
-        def fits(info: NodeInfo) -> Rejection | None:
-            taken = any(_conflicts(port, info) for port in wanted)
+        def filter_node(info: NodeInfo) -> Rejection | None:
+            taken = any(_is_port_taken(port, info) for port in wanted)
             return rejection if taken else None
 
-        return fits
+        return filter_node
 
 
-def _conflicts(port: HostPort, info: NodeInfo) -> bool:
+def _is_port_taken(port: HostPort, info: NodeInfo) -> bool:
     """Tell whether the host port is taken; the wildcard address conflicts with every address."""
     if port.address:
         return port in info.ports or port._replace(address="") in info.ports

@@ -12,8 +12,8 @@ from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     NOWHERE_ELSE,
-    Cluster,
     ClusterEvent,
+    ClusterView,
     NodeFilter,
     Rejection,
 )
@@ -38,12 +38,12 @@ class NodeResourcesFit:
     ignored: frozenset[str] = frozenset()
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
         """Reject a node that lacks room for any of the pod's requests, naming each such resource."""
         asked = pod.requests
         cpu, memory = asked.cpu_millicores, asked.memory_bytes
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             have = info.allocatable
             if (
                 len(info.pods) < have.pods
@@ -53,11 +53,11 @@ class NodeResourcesFit:
                 and not asked.extended
             ):
                 return None
-            return self._lacking(pod, info)
+            return self._insufficient_resources(pod, info)
 
-        return fits
+        return filter_node
 
-    def _lacking(self, pod: PodInfo, info: NodeInfo) -> Rejection | None:
+    def _insufficient_resources(self, pod: PodInfo, info: NodeInfo) -> Rejection | None:
         """Name each lacking resource; if a request exceeds allocatable, preemption cannot help."""
         full = len(info.pods) >= info.allocatable.pods
         lacks = ["Too many pods"] if full else []
@@ -68,7 +68,7 @@ class NodeResourcesFit:
             if name not in self.ignored and name.partition("/")[0] not in self.ignored
         ]
         for name in (CPU, MEMORY, EPHEMERAL, *extended):
-            asked, capacity = pod.requests.of(name), info.allocatable.of(name)
+            asked, capacity = pod.requests.amount_for(name), info.allocatable.amount_for(name)
             if asked and asked > capacity - info.requested(name):
                 lacks.append(f"Insufficient {name}")
                 resolvable = resolvable and asked <= capacity
@@ -78,37 +78,37 @@ class NodeResourcesFit:
         self,
         pod: PodInfo,
         nodes: Iterable[NodeInfo],
-        cluster: Cluster,  # noqa: ARG002
+        cluster: ClusterView,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Score each node by the weighted mean of its resources' scores, with the pod added.
 
         With RequestedToCapacityRatio, the mean leaves out scores of 0 and is rounded to nearest.
         """
         if self.strategy is least_allocated and self.weights == _EVEN:
-            return _least_allocated(pod, nodes)
-        return [self._score(pod, info) for info in nodes]
+            return _fast_least_allocated_scores(pod, nodes)
+        return [self._score_node(pod, info) for info in nodes]
 
-    def _score(self, pod: PodInfo, info: NodeInfo) -> int:
+    def _score_node(self, pod: PodInfo, info: NodeInfo) -> int:
         total = weights = 0
         shaped = self.strategy not in (least_allocated, most_allocated)
         for name, weight in self.weights.items():
-            capacity = info.allocatable.of(name)
-            if capacity and (name in (CPU, MEMORY, EPHEMERAL) or pod.requests.of(name)):
-                score = self.strategy(_used(name, pod, info), capacity)
+            capacity = info.allocatable.amount_for(name)
+            if capacity and (name in (CPU, MEMORY, EPHEMERAL) or pod.requests.amount_for(name)):
+                score = self.strategy(_requested_with_pod(name, pod, info), capacity)
                 total += weight * score
                 weights += weight if score or not shaped else 0
         return (total + (weights // 2 if shaped else 0)) // weights if weights else 0
 
 
-def _used(name: str, pod: PodInfo, info: NodeInfo) -> int:
+def _requested_with_pod(name: str, pod: PodInfo, info: NodeInfo) -> int:
     if name == CPU:
         return info.scored_millicores + pod.scored_millicores
     if name == MEMORY:
         return info.scored_bytes + pod.scored_bytes
-    return info.requested(name) + pod.requests.of(name)
+    return info.requested(name) + pod.requests.amount_for(name)
 
 
-def _least_allocated(pod: PodInfo, nodes: Iterable[NodeInfo]) -> list[int]:
+def _fast_least_allocated_scores(pod: PodInfo, nodes: Iterable[NodeInfo]) -> list[int]:
     """Score by LeastAllocated on CPU and memory; a fast path for the default settings."""
     cpu, memory = pod.scored_millicores, pod.scored_bytes
     return [
@@ -173,35 +173,37 @@ class NodeResourcesBalancedAllocation:
         self,
         pod: PodInfo,
         nodes: Iterable[NodeInfo],
-        cluster: Cluster,  # noqa: ARG002
+        cluster: ClusterView,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Score each node by how the pod changes the balance of its resources' utilization.
 
         No change scores 75, a better balance up to 100. Return None if the pod requests none of the
         resources.
         """
-        asked = tuple(map(pod.requests.of, names := self.resources))
+        asked = tuple(map(pod.requests.amount_for, names := self.resources))
         if not any(asked):
             return None
         if names == (CPU, MEMORY):
             return [
-                _balance(
+                _balance_score(
                     asked,
                     (n.cpu_millicores, n.memory_bytes),
                     (n.allocatable.cpu_millicores, n.allocatable.memory_bytes),
                 )
                 for n in nodes
             ]
-        names = [n for n in names if n in (CPU, MEMORY, EPHEMERAL) or pod.requests.of(n)]
-        asked = tuple(map(pod.requests.of, names))
+        names = [n for n in names if n in (CPU, MEMORY, EPHEMERAL) or pod.requests.amount_for(n)]
+        asked = tuple(map(pod.requests.amount_for, names))
         return [
-            _balance(asked, tuple(map(n.requested, names)), tuple(map(n.allocatable.of, names)))
+            _balance_score(
+                asked, tuple(map(n.requested, names)), tuple(map(n.allocatable.amount_for, names))
+            )
             for n in nodes
         ]
 
 
 @lru_cache(maxsize=1024)  # many nodes are of one size, and equally full
-def _balance(asked: Sequence[int], used: Sequence[int], sizes: Sequence[int]) -> int:
+def _balance_score(asked: Sequence[int], used: Sequence[int], sizes: Sequence[int]) -> int:
     """Score by how much a pod raises a node's balance: 100 minus the deviation of used shares."""
     amounts = list(zip(asked, used, sizes, strict=True))
     before = _deviation([min(has / size, 1.0) for _, has, size in amounts if size])

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from wherry.scheduler.framework import MAX_NODE_SCORE
 
 
-def scaled(raw: Sequence[int], *, reverse: bool = False) -> list[int]:
+def normalize_scores(raw: Sequence[int], *, reverse: bool = False) -> list[int]:
     """Scale `raw` scores so that the largest becomes MAX_NODE_SCORE, or 0 with `reverse`.
 
     If all raw scores are 0, every result is 0, or MAX_NODE_SCORE with `reverse`.

@@ -5,8 +5,14 @@ from dataclasses import dataclass
 
 from wherry.api.objects import Taint, Toleration
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.plugins.normalize import scaled
+from wherry.scheduler.framework import (
+    NOWHERE_ELSE,
+    ClusterEvent,
+    ClusterView,
+    NodeFilter,
+    Rejection,
+)
+from wherry.scheduler.plugins.normalize import normalize_scores
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,40 +23,43 @@ class TaintToleration:
     local: bool = False
     wakes: ClusterEvent = NOWHERE_ELSE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject nodes with a NoSchedule or NoExecute taint that `pod` does not tolerate."""
         if not cluster.hard_tainted:
             return None
         tolerations = pod.pod.spec.tolerations
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             if not info.hard_taints:
                 return None
-            taint = untolerated(tolerations, info.hard_taints)
+            taint = find_untolerated_taint(tolerations, info.hard_taints)
             if taint is None:
                 return None
             reason = f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
             return Rejection(self.name, (reason,), resolvable=False)
 
-        return fits
+        return filter_node
 
     def score(
-        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: ClusterView
     ) -> Sequence[int] | None:
         """Score nodes higher the fewer untolerated PreferNoSchedule taints they have."""
         if not cluster.soft_tainted:
             return None
         tolerations = [t for t in pod.pod.spec.tolerations if t.effect in ("", "PreferNoSchedule")]
         counts = [
-            sum(not _tolerated(tolerations, taint) for taint in info.soft_taints) for info in nodes
+            sum(not _is_tolerated(tolerations, taint) for taint in info.soft_taints)
+            for info in nodes
         ]
-        return scaled(counts, reverse=True)
+        return normalize_scores(counts, reverse=True)
 
 
-def untolerated(tolerations: Sequence[Toleration], taints: Iterable[Taint]) -> Taint | None:
+def find_untolerated_taint(
+    tolerations: Sequence[Toleration], taints: Iterable[Taint]
+) -> Taint | None:
     """Return the first taint that is not tolerated."""
-    return next((taint for taint in taints if not _tolerated(tolerations, taint)), None)
+    return next((taint for taint in taints if not _is_tolerated(tolerations, taint)), None)
 
 
-def _tolerated(tolerations: Sequence[Toleration], taint: Taint) -> bool:
+def _is_tolerated(tolerations: Sequence[Toleration], taint: Taint) -> bool:
     return any(toleration.tolerates(taint) for toleration in tolerations)

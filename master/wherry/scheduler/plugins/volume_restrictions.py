@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.scheduler.cache.node_info import PodInfo
-from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.framework import ClusterEvent, ClusterView, NodeFilter, Rejection
 
 IN_USE: Final = (
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already "
@@ -19,7 +19,7 @@ class VolumeRestrictions:
     name: str = "VolumeRestrictions"
     wakes: ClusterEvent = ClusterEvent.POD_GONE | ClusterEvent.STORAGE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject each node while another pod has the claim; preemption may remove that pod."""
         for key in pod.claims:
             claim = cluster.claimable.claims.get(key)

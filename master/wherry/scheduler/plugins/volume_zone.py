@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
-from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.framework import ClusterEvent, ClusterView, NodeFilter, Rejection
 
 OTHER_ZONE: Final = "node(s) had no available volume zone"
 _LABELS: Final = {
@@ -22,7 +22,7 @@ class VolumeZone:
     name: str = "VolumeZone"
     wakes: ClusterEvent = ClusterEvent.STORAGE
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+    def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject nodes of other zones; a node without any of the labels is in all zones."""
         if not pod.claims:
             return None
@@ -33,11 +33,11 @@ class VolumeZone:
             if key in _LABELS
         ]
 
-        def fits(info: NodeInfo) -> Rejection | None:
+        def filter_node(info: NodeInfo) -> Rejection | None:
             labels = info.node.metadata.labels if info.node is not None else {}
             there = (labels.get(key, labels.get(_LABELS[key])) in zones for key, zones in wanted)
             if labels.keys().isdisjoint(_LABELS) or all(there):
                 return None
             return Rejection(self.name, (OTHER_ZONE,), resolvable=False)
 
-        return fits if wanted else None
+        return filter_node if wanted else None

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import click
 
-from wherry.process.flags import DIRECTORY, Flag, minutes_or_off
-from wherry.store.backup.schedule import Schedule
+from wherry.process.flags import DIRECTORY, Flag, parse_minutes_or_off
+from wherry.store.backup.schedule import SnapshotSchedule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,11 +17,11 @@ class SnapshotFlags:
     snapshot_interval: Annotated[
         int,
         "How often a master saves a snapshot of the store; masters take turns. 0: never.",
-        Flag(default="12h", metavar="DURATION", parse=minutes_or_off),
+        Flag(default="12h", metavar="DURATION", parse=parse_minutes_or_off),
     ]
     snapshot_retention: Annotated[
         int, click.IntRange(min=1), "How many snapshots of this master are kept."
-    ] = Schedule().retention
+    ] = SnapshotSchedule().retention
     snapshot_dir: Annotated[
         Path | None,
         DIRECTORY,
@@ -29,9 +29,9 @@ class SnapshotFlags:
     ] = None
 
     @property
-    def schedule(self) -> Schedule:
-        """Return the snapshot interval and retention as a `Schedule`."""
-        return Schedule(self.snapshot_interval, self.snapshot_retention)
+    def schedule(self) -> SnapshotSchedule:
+        """Return the snapshot interval and retention as a `SnapshotSchedule`."""
+        return SnapshotSchedule(self.snapshot_interval, self.snapshot_retention)
 
     def arguments(self) -> tuple[str, ...]:
         """Return these settings as command-line arguments for `wherry store`."""

@@ -17,17 +17,17 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.store.backup.schedule import (
-    Saved,
-    Schedule,
+    SavedSnapshot,
+    SnapshotSchedule,
     format_name,
     is_due,
-    offset_s,
     parse_name,
-    superfluous,
+    snapshots_to_delete,
+    stagger_offset_s,
 )
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.kv import Range, Store
-from wherry.store.quota.space import Space, reserve_bytes
+from wherry.store.quota.space import SpaceUsage, reserve_bytes
 from wherry.store.replica import Replica
 from wherry.store.tools import archive
 
@@ -56,7 +56,7 @@ class ScheduledSnapshots:
         store: Store,
         data_dir: Path,
         directory: Path,
-        schedule: Schedule,
+        schedule: SnapshotSchedule,
         *,
         clock: Clock,
         rng: Random,
@@ -89,7 +89,7 @@ class ScheduledSnapshots:
         while True:
             pause_s = _LOOK_S
             try:
-                if self._due():
+                if self._is_snapshot_due():
                     await self.save()
                     backoff.reset()
                 self._failing = False
@@ -102,13 +102,13 @@ class ScheduledSnapshots:
                 )
             await asyncio.sleep(pause_s)
 
-    def _due(self) -> bool:
+    def _is_snapshot_due(self) -> bool:
         interval_s = self._schedule.interval_s
         members = [one.name for one in self._replica.members() if one.name]
-        offset = offset_s(self._member, members, interval_s)
-        return is_due(self._saved(), interval_s, offset, self._clock.now())
+        offset = stagger_offset_s(self._member, members, interval_s)
+        return is_due(self._list_saved_snapshots(), interval_s, offset, self._clock.now())
 
-    def _saved(self) -> list[Saved]:
+    def _list_saved_snapshots(self) -> list[SavedSnapshot]:
         """Return this member's snapshot files in the directory, parsed from their names."""
         if not self._directory.is_dir():
             return []
@@ -131,12 +131,16 @@ class ScheduledSnapshots:
                 path.unlink(missing_ok=True)  # a process that was killed left it
         self._check_space()
         async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
-            saved = Saved(self._member, int(self._clock.now()), self._replica.state.revision)
+            saved = SavedSnapshot(
+                self._member, int(self._clock.now()), self._replica.state.revision
+            )
             first = await anext(pieces)  # no other task ran since: it is of that revision
             path = self._directory / format_name(saved)
-            await archive.save(path, _chain(first, pieces))
+            await archive.save(path, _prepend_chunk(first, pieces))
         log.info("saved a snapshot", extra={"file": str(path), "revision": saved.revision})
-        for old in superfluous(self._saved(), self._schedule.retention, saved):
+        for old in snapshots_to_delete(
+            self._list_saved_snapshots(), self._schedule.retention, saved
+        ):
             (self._directory / format_name(old)).unlink(missing_ok=True)
         return path
 
@@ -148,7 +152,9 @@ class ScheduledSnapshots:
         if self._directory.stat().st_dev == self._data_dir.stat().st_dev:
             log_bytes = replica.config.segment_bytes
             needed += reserve_bytes(
-                Space(size_bytes, swept=True, segment_bytes=log_bytes, free_bytes=None, spare=False)
+                SpaceUsage(
+                    size_bytes, swept=True, segment_bytes=log_bytes, free_bytes=None, spare=False
+                )
             )
         disk = os.statvfs(self._directory)
         free_bytes = disk.f_bavail * disk.f_frsize
@@ -158,7 +164,7 @@ class ScheduledSnapshots:
             )
 
 
-async def _chain(first: bytes, others: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def _prepend_chunk(first: bytes, others: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
     yield first
     async for piece in others:
         yield piece

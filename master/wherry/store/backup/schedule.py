@@ -22,7 +22,7 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 
 
 @dataclass(frozen=True, slots=True)
-class Saved:
+class SavedSnapshot:
     """A snapshot file, as far as its name describes it.
 
     Attributes:
@@ -37,7 +37,7 @@ class Saved:
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class SnapshotSchedule:
     """How often snapshots are saved, and how many are kept.
 
     Attributes:
@@ -49,13 +49,13 @@ class Schedule:
     retention: int = 5
 
 
-def format_name(saved: Saved) -> str:
+def format_name(saved: SavedSnapshot) -> str:
     """Return a snapshot's file name: `MEMBER-TIME-REVISION.snap`."""
     at = datetime.fromtimestamp(saved.at_s, UTC).strftime(_TIME)
     return f"{saved.member}-{at}-{saved.revision}.snap"
 
 
-def parse_name(name: str) -> Saved | None:
+def parse_name(name: str) -> SavedSnapshot | None:
     """Parse the name of a scheduled snapshot; return None for any other file."""
     found = _NAME.fullmatch(name)
     if found is None:
@@ -64,16 +64,16 @@ def parse_name(name: str) -> Saved | None:
         at = datetime.strptime(found[2], _TIME).replace(tzinfo=UTC)
     except ValueError:
         return None
-    return Saved(found[1], int(at.timestamp()), int(found[3]))
+    return SavedSnapshot(found[1], int(at.timestamp()), int(found[3]))
 
 
-def offset_s(member: str, members: Collection[str], interval_s: int) -> int:
+def stagger_offset_s(member: str, members: Collection[str], interval_s: int) -> int:
     """Return the seconds by which `member`'s snapshots lag the first member's, to stagger them."""
     order = sorted({member, *members})
     return order.index(member) * min(APART_S, interval_s // len(order))
 
 
-def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -> bool:
+def is_due(saved: Sequence[SavedSnapshot], interval_s: int, offset: int, now_s: float) -> bool:
     """Tell whether no snapshot was saved since the last scheduled time.
 
     A snapshot dated in the future does not count: a clock was wrong.
@@ -82,7 +82,9 @@ def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -
     return not any(last_s <= one.at_s <= now_s for one in saved)
 
 
-def superfluous(saved: Sequence[Saved], retention: int, latest: Saved) -> list[Saved]:
+def snapshots_to_delete(
+    saved: Sequence[SavedSnapshot], retention: int, latest: SavedSnapshot
+) -> list[SavedSnapshot]:
     """Return the snapshots to delete once `latest` is saved: future dates first, then the oldest.
 
     A snapshot is deleted only for later ones of the same history. Where the revision went back, the
@@ -90,7 +92,7 @@ def superfluous(saved: Sequence[Saved], retention: int, latest: Saved) -> list[S
     cluster. They stay until an administrator removes them, and so does the first one after them,
     which goes on showing the drop when the new revisions have overtaken the old.
     """
-    past = sorted((one for one in saved if one.at_s <= latest.at_s), key=_in_order)
+    past = sorted((one for one in saved if one.at_s <= latest.at_s), key=_snapshot_sort_key)
     drops = [n for n in range(1, len(past)) if past[n].revision < past[n - 1].revision]
     kept = past[: max(drops, default=-1) + 1]
     own = [one for one in saved if one not in kept and one.revision <= latest.revision]
@@ -98,5 +100,5 @@ def superfluous(saved: Sequence[Saved], retention: int, latest: Saved) -> list[S
     return own[retention:]
 
 
-def _in_order(saved: Saved) -> tuple[int, int]:
+def _snapshot_sort_key(saved: SavedSnapshot) -> tuple[int, int]:
     return saved.at_s, saved.revision

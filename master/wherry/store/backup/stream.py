@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from wherry.api.errors import UnavailableError
-from wherry.store.raft.snapshot import Encoder
+from wherry.store.raft.snapshot import SnapshotEncoder
 from wherry.store.replica import Replica
 
 
@@ -21,12 +21,12 @@ async def snapshot_bytes(replica: Replica) -> AsyncGenerator[bytes, None]:
 
     Raises:
         UnavailableError: the member has not recovered yet, or has stopped.
-        ReplacedError: another member's snapshot was installed meanwhile: begin again.
+        StateReplacedError: another member's snapshot was installed meanwhile: begin again.
     """
     header = replica.node.snapshot_header()
     if header is None:
         raise UnavailableError("this member holds no state yet")
-    encoder = Encoder(header)
+    encoder = SnapshotEncoder(header)
     with replica.state.snapshot() as view:
         yield encoder.begin()
         for chunk in view.chunks():

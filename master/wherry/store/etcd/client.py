@@ -34,8 +34,8 @@ from wherry.store.etcd import client_large as large
 from wherry.store.etcd import client_messages as wire
 from wherry.store.etcd import record
 from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
-from wherry.store.etcd.credentials import explained
-from wherry.store.etcd.endpoints import Endpoint, Endpoints
+from wherry.store.etcd.credentials import explain_connection_error
+from wherry.store.etcd.endpoints import EtcdEndpoint, EtcdEndpoints
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -50,7 +50,7 @@ from wherry.store.kv import (
     WatchBatch,
     prefix_end,
 )
-from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction
+from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction_command
 from wherry.store.rpc.pin import ClusterPin
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
@@ -83,7 +83,7 @@ Reply = TypeVar("Reply", bound=_HasHeader)
 T = TypeVar("T")
 
 
-class _ReplacedError(UnavailableError):
+class _ContentReplacedError(UnavailableError):
     """A read has shown that etcd's content is no longer what this client has followed."""
 
 
@@ -115,26 +115,26 @@ class EtcdStore:
         self._watches: dict[object, bool] = {}  # whether each began before the content was replaced
         self._addresses = tuple(endpoints)
         self._pin = pin or ClusterPin()
-        self._endpoints = Endpoints(endpoints, tls)
+        self._endpoints = EtcdEndpoints(endpoints, tls)
         self._rng = rng
         self._timeout_s = timeout_s
         self._checking = asyncio.Lock()
 
     # ---- asking
 
-    def _check_cluster(self, endpoint: Endpoint, reply: _HasHeader) -> None:
+    def _check_cluster(self, endpoint: EtcdEndpoint, reply: _HasHeader) -> None:
         """Raise `UnavailableError` for the reply of another cluster's member."""
         number = reply.header.cluster_id  # 0 in a reply without a header
         cluster, before = f"{number:016x}", self._pin.cluster
         if number and not self._pin.admits(endpoint.address, cluster, self._addresses, own=False):
-            raise UnavailableError(f"{endpoint.address}: {self._pin.mismatch(cluster)}")
+            raise UnavailableError(f"{endpoint.address}: {self._pin.mismatch_message(cluster)}")
         if before not in ("", self._pin.cluster):
-            self._replaced()
+            self._raise_content_replaced()
 
-    def _replaced(self) -> NoReturn:
+    def _raise_content_replaced(self) -> NoReturn:
         self._offset, self._newest = None, 0
         self._watches = dict.fromkeys(self._watches, True)
-        raise _ReplacedError("etcd was restored, or its content replaced")
+        raise _ContentReplacedError("etcd was restored, or its content replaced")
 
     async def _current_offset(self) -> int:
         """Return the record's offset.
@@ -144,24 +144,26 @@ class EtcdStore:
         """
         if self._offset is None:
             request = rpc_pb2.RangeRequest(key=record.KEY)
-            reply = await self._read(lambda ch: rpc_pb2_grpc.KVStub(ch).Range(request), agreed=True)
+            reply = await self._read_with_failover(
+                lambda ch: rpc_pb2_grpc.KVStub(ch).Range(request), agreed=True
+            )
             found = record.parse_record(reply.kvs[0].value if reply.kvs else b"")
             if self._holds not in ("", found.id):
                 raise UnavailableError(f"etcd does not hold the cluster {self._holds}")
             self._offset = found.offset
         return self._offset
 
-    async def _settled(self, attempt: Callable[[int], Awaitable[T]]) -> T:
+    async def _call_with_current_offset(self, attempt: Callable[[int], Awaitable[T]]) -> T:
         """Call `attempt` with the offset, once no watch follows replaced content."""
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         while asyncio.get_running_loop().time() < deadline:
             if not any(self._watches.values()):
-                with suppress(_ReplacedError):
+                with suppress(_ContentReplacedError):
                     return await attempt(await self._current_offset())
             await asyncio.sleep(_RELOAD_S)
         raise UnavailableError("etcd was restored, and its content is being read again")
 
-    async def _read(
+    async def _read_with_failover(
         self,
         call: Callable[[Channel], Awaitable[Reply]],
         *,
@@ -190,9 +192,9 @@ class EtcdStore:
                 self._check_cluster(endpoint, reply)
                 if agreed and isinstance(reply, rpc_pb2.RangeResponse):
                     if reply.header.revision < newest:
-                        self._replaced()
+                        self._raise_content_replaced()
                     self._newest = max(self._newest, reply.header.revision)
-            except _ReplacedError:
+            except _ContentReplacedError:
                 raise
             except UnavailableError as error:
                 why = str(error)
@@ -200,17 +202,17 @@ class EtcdStore:
                 why, patience_s = f"{endpoint.address}: no answer", 2 * patience_s
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
-                    raise _error(error) from error
-                why = f"{endpoint.address}: {explained(error.details() or '', self._endpoints.tls)}"
+                    raise _to_store_error(error) from error
+                why = f"{endpoint.address}: {explain_connection_error(error.details() or '', self._endpoints.tls)}"
             else:
                 if agreed:
-                    endpoint.agreed(loop.time())
+                    endpoint.record_quorum_reply(loop.time())
                 return reply
-            self._endpoints.leave(endpoint)
+            self._endpoints.fail_over_from(endpoint)
             await asyncio.sleep(backoff.next_s())
         raise UnavailableError(f"etcd does not answer: {why}")
 
-    async def _write(self, call: Callable[[Channel], Awaitable[Reply]]) -> Reply:
+    async def _write_at_most_once(self, call: Callable[[Channel], Awaitable[Reply]]) -> Reply:
         """Send a write so that it is proposed at most once.
 
         Raises:
@@ -221,41 +223,41 @@ class EtcdStore:
         deadline = loop.time() + self._timeout_s
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:
-            endpoint = await self._with_majority(deadline)
+            endpoint = await self._endpoint_with_quorum(deadline)
             try:
                 async with asyncio.timeout_at(deadline):
                     reply = await call(endpoint.channel)
             except TimeoutError as error:
-                self._endpoints.leave(endpoint)
+                self._endpoints.fail_over_from(endpoint)
                 raise UnavailableError(f"etcd does not answer: {endpoint.address}") from error
             except grpc.aio.AioRpcError as error:
                 if error.code() in _ELSEWHERE:
-                    self._endpoints.leave(endpoint)
+                    self._endpoints.fail_over_from(endpoint)
                 if not _was_not_proposed(error) or loop.time() >= deadline:
-                    raise _error(error) from error
+                    raise _to_store_error(error) from error
                 await asyncio.sleep(backoff.next_s())
             else:
                 try:
                     self._check_cluster(endpoint, reply)
-                except _ReplacedError as error:  # it was applied, so it must not be repeated
+                except _ContentReplacedError as error:  # it was applied, so it must not be repeated
                     raise UnavailableError(str(error)) from error
                 self._newest = max(self._newest, reply.header.revision)
-                endpoint.agreed(loop.time())
+                endpoint.record_quorum_reply(loop.time())
                 return reply
 
-    async def _with_majority(self, deadline: float) -> Endpoint:
+    async def _endpoint_with_quorum(self, deadline: float) -> EtcdEndpoint:
         """Return a member that has just answered with a quorum; concurrent callers share one probe."""
         loop = asyncio.get_running_loop()
         endpoint = self._endpoints.current
-        if endpoint.agreed_within(_AGREED_S, loop.time()):
+        if endpoint.had_quorum_within(_AGREED_S, loop.time()):
             return endpoint
         try:
             async with asyncio.timeout_at(deadline) as waiting, self._checking:
                 waiting.reschedule(None)  # the read keeps the deadline, and says why it failed
-                while not (endpoint := self._endpoints.current).agreed_within(
+                while not (endpoint := self._endpoints.current).had_quorum_within(
                     _AGREED_S, loop.time()
                 ):
-                    await self._read(
+                    await self._read_with_failover(
                         lambda channel: rpc_pb2_grpc.KVStub(channel).Range(_CHECK),
                         deadline=deadline,
                         patience_s=_CHECK_S,
@@ -272,12 +274,12 @@ class EtcdStore:
             if 0 < request.revision <= offset:
                 raise CompactedError(offset + 1)
             message = wire.range_request(request, offset, serializable=serializable)
-            reply = await self._read(
+            reply = await self._read_with_failover(
                 lambda channel: rpc_pb2_grpc.KVStub(channel).Range(message), agreed=not serializable
             )
             return wire.range_result(reply, reply.header.revision, offset)
 
-        return await self._settled(attempt)
+        return await self._call_with_current_offset(attempt)
 
     def known_revision(self) -> int:
         """Return 0: etcd's revision is never known without asking it."""
@@ -289,10 +291,10 @@ class EtcdStore:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        transaction(NOBODY, compares, success, failure)  # raises what ours would
+        transaction_command(NOBODY, compares, success, failure)  # raises what ours would
         if not large.is_too_large(compares, success, failure):
             return await self._send_txn(compares, success, failure)
-        if directory := large.crowded_directory(compares):
+        if directory := large.directory_to_fold(compares):
             found = await self.range(Range(directory, prefix_end(directory), keys_only=True))
             compares = large.fold_compares(compares, directory, found)
         done = await self._send_txn(compares, large.nest_ops(success), large.nest_ops(failure))
@@ -304,11 +306,13 @@ class EtcdStore:
     ) -> TxnResult:
         async def attempt(offset: int) -> TxnResult:
             message = wire.txn_request(compares, success, failure, offset)
-            reply = await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message))
+            reply = await self._write_at_most_once(
+                lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message)
+            )
             results = wire.op_results(reply.responses, reply.header.revision, offset)
             return TxnResult(reply.header.revision + offset, reply.succeeded, results)
 
-        return await self._settled(attempt)
+        return await self._call_with_current_offset(attempt)
 
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
@@ -330,7 +334,7 @@ class EtcdStore:
                         raise FutureRevisionError("etcd was restored, or its content replaced")
                     if batch is not None:
                         yield batch
-        except _ReplacedError as error:
+        except _ContentReplacedError as error:
             raise FutureRevisionError(str(error)) from error
         finally:
             del self._watches[own]
@@ -355,43 +359,43 @@ class EtcdStore:
             try:
                 await stream.begin(request)
                 while not lags:
-                    response = await stream.next(progress_s)
+                    response = await stream.next_response(progress_s)
                     events = []
                     if response is not None:
                         self._check_cluster(endpoint, response)
                         backoff.reset()
                         _check_canceled(response, offset)
-                        position = max(position, _reached(response))
+                        position = max(position, _revision_reached(response))
                         self._newest = max(self._newest, position if response.events else 0)
                         if self._holds and any(e.kv.key == record.KEY for e in response.events):
-                            self._replaced()
-                        events = [wire.event(one, offset) for one in response.events]
+                            self._raise_content_replaced()
+                        events = [wire.parse_event(one, offset) for one in response.events]
                     yield WatchBatch(position + offset, events)
                     is_single = bool(events) and events[0].kv.mod_revision == position + offset
                     lags = is_single and self._newest - position > _LAG
-            except _ReplacedError:
+            except _ContentReplacedError:
                 raise
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
-                    raise _error(error) from error
+                    raise _to_store_error(error) from error
             except (TimeoutError, UnavailableError):
                 pass  # silent, or ended by the server: go on elsewhere
             finally:
                 stream.close()
             if not lags:
-                self._endpoints.leave(endpoint)
+                self._endpoints.fail_over_from(endpoint)
                 await asyncio.sleep(backoff.next_s())
-            while not await self._answers():
+            while not await self._has_quorum():
                 yield None
             yield None
 
-    async def _answers(self) -> bool:
+    async def _has_quorum(self) -> bool:
         """Tell whether a majority answers; the read notices a revision that has gone back."""
         try:
-            await self._read(
+            await self._read_with_failover(
                 lambda ch: rpc_pb2_grpc.KVStub(ch).Range(_CHECK), patience_s=_CHECK_S, agreed=True
             )
-        except _ReplacedError:
+        except _ContentReplacedError:
             raise
         except UnavailableError:
             return False
@@ -400,16 +404,18 @@ class EtcdStore:
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
         message = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease)
 
-        async def once(channel: Channel) -> rpc_pb2.LeaseGrantResponse:
+        async def send_grant(channel: Channel) -> rpc_pb2.LeaseGrantResponse:
             return await rpc_pb2_grpc.LeaseStub(channel).LeaseGrant(message)
 
         if lease:
-            return (await self._write(once)).ID
-        return (await self._read(once, agreed=True)).ID  # one that nobody knows of ends by itself
+            return (await self._write_at_most_once(send_grant)).ID
+        return (
+            await self._read_with_failover(send_grant, agreed=True)
+        ).ID  # one that nobody knows of ends by itself
 
     async def lease_keepalive(self, lease: int) -> int:
 
-        async def once(channel: Channel) -> rpc_pb2.LeaseKeepAliveResponse:
+        async def send_keepalive(channel: Channel) -> rpc_pb2.LeaseKeepAliveResponse:
             call = open_stream(rpc_pb2_grpc.LeaseStub(channel).LeaseKeepAlive)
             try:
                 await call.write(rpc_pb2.LeaseKeepAliveRequest(ID=lease))
@@ -419,21 +425,25 @@ class EtcdStore:
                 call.cancel()
             return reply if reply is not EOF else rpc_pb2.LeaseKeepAliveResponse()
 
-        ttl_s = (await self._read(once)).TTL
+        ttl_s = (await self._read_with_failover(send_keepalive)).TTL
         if ttl_s <= 0:
             raise LeaseNotFoundError("etcdserver: requested lease not found")
         return ttl_s
 
     async def lease_revoke(self, lease: int) -> None:
         message = rpc_pb2.LeaseRevokeRequest(ID=lease)
-        await self._write(lambda channel: rpc_pb2_grpc.LeaseStub(channel).LeaseRevoke(message))
+        await self._write_at_most_once(
+            lambda channel: rpc_pb2_grpc.LeaseStub(channel).LeaseRevoke(message)
+        )
 
     async def compact(self, revision: int) -> None:
         offset = await self._current_offset()
         if revision <= offset and offset:
             raise CompactedError(offset + 1)
         message = rpc_pb2.CompactionRequest(revision=revision - offset, physical=True)
-        await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message))
+        await self._write_at_most_once(
+            lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message)
+        )
 
     async def close(self) -> None:
         """Close the gRPC channels to all etcd members."""
@@ -447,7 +457,7 @@ def _check_canceled(response: rpc_pb2.WatchResponse, offset: int) -> None:
         raise UnavailableError(response.cancel_reason or "etcd cancelled the watch")
 
 
-def _reached(response: rpc_pb2.WatchResponse) -> int:
+def _revision_reached(response: rpc_pb2.WatchResponse) -> int:
     """Return the revision that a watch response reaches: its last event's, or its header's.
 
     Progress that was asked for is no more than a sign of life: before 3.4.25 and 3.5.8 etcd may
@@ -474,7 +484,7 @@ _TEXTS: Final[tuple[tuple[str, Callable[[str], Exception]], ...]] = (
 )
 
 
-def _error(error: grpc.aio.AioRpcError) -> Exception:
+def _to_store_error(error: grpc.aio.AioRpcError) -> Exception:
     details = error.details() or ""
     for text, make in _TEXTS:
         if text in details:

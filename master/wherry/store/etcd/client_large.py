@@ -18,12 +18,12 @@ from typing import Final
 
 from wherry.store.kv import (
     Compare,
-    Nested,
+    CompareTarget,
     NestedResult,
+    NestedTxn,
     Op,
     OpResult,
     RangeResult,
-    Target,
     prefix_end,
 )
 
@@ -38,7 +38,7 @@ def is_too_large(compares: Sequence[Compare], success: Sequence[Op], failure: Se
 def nest_ops(ops: Sequence[Op]) -> Sequence[Op]:
     """Return at most `_FAN_OUT` operations that do the same."""
     while len(ops) > _FAN_OUT:
-        ops = [Nested((), ops[at : at + _FAN_OUT]) for at in range(0, len(ops), _FAN_OUT)]
+        ops = [NestedTxn((), ops[at : at + _FAN_OUT]) for at in range(0, len(ops), _FAN_OUT)]
     return ops
 
 
@@ -50,9 +50,9 @@ def flatten_results(results: Sequence[OpResult], count: int) -> Sequence[OpResul
     return results
 
 
-def crowded_directory(compares: Sequence[Compare]) -> bytes | None:
+def directory_to_fold(compares: Sequence[Compare]) -> bytes | None:
     """Return the directory with the most absent keys, if there are too many compares to nest."""
-    counts = Counter(_directory(each.key) for each in compares if _requires_absence(each))
+    counts = Counter(_key_directory(each.key) for each in compares if _requires_absence(each))
     return counts.most_common(1)[0][0] if counts and len(compares) > _FAN_OUT else None
 
 
@@ -60,18 +60,22 @@ def fold_compares(
     compares: Sequence[Compare], directory: bytes, found: RangeResult
 ) -> Sequence[Compare]:
     """Replace the compares for absent keys of `directory`, which has the keys `found`, by one."""
-    absent = {c.key for c in compares if _requires_absence(c) and _directory(c.key) == directory}
+    absent = {
+        c.key for c in compares if _requires_absence(c) and _key_directory(c.key) == directory
+    }
     others = [each for each in compares if not (each.key in absent and _requires_absence(each))]
     if any(kv.key in absent for kv in found.kvs):
-        return [*others, Compare(directory, Target.VERSION, "<", 0)]  # never holds
-    unchanged = Compare(directory, Target.CREATE, "<", found.revision + 1, prefix_end(directory))
+        return [*others, Compare(directory, CompareTarget.VERSION, "<", 0)]  # never holds
+    unchanged = Compare(
+        directory, CompareTarget.CREATE, "<", found.revision + 1, prefix_end(directory)
+    )
     return [*others, unchanged]
 
 
 def _requires_absence(compare: Compare) -> bool:
-    is_zero = (compare.target, compare.op, compare.operand) == (Target.CREATE, "=", 0)
+    is_zero = (compare.target, compare.op, compare.operand) == (CompareTarget.CREATE, "=", 0)
     return is_zero and compare.end is None and b"/" in compare.key
 
 
-def _directory(key: bytes) -> bytes:
+def _key_directory(key: bytes) -> bytes:
     return key[: key.rindex(b"/") + 1]

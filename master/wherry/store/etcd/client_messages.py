@@ -9,24 +9,24 @@ from collections.abc import Iterable, Sequence
 from wherry.store.etcd.messages import OPERATORS, TARGETS
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
     KeyValue,
-    Nested,
     NestedResult,
+    NestedTxn,
     Op,
     OpResult,
     Put,
     PutResult,
     Range,
     RangeResult,
-    Target,
 )
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 
 
-def key_value(message: kv_pb2.KeyValue, offset: int = 0) -> KeyValue:
+def parse_key_value(message: kv_pb2.KeyValue, offset: int = 0) -> KeyValue:
     """Convert etcd's KeyValue message to the store's type."""
     return KeyValue(
         message.key,
@@ -46,7 +46,7 @@ def range_request(
         key=request.key,
         range_end=request.end or b"",
         limit=request.limit,
-        revision=_in_etcd(request.revision, offset),
+        revision=_to_etcd_revision(request.revision, offset),
         keys_only=request.keys_only,
         count_only=request.count_only,
         serializable=serializable,
@@ -55,7 +55,7 @@ def range_request(
 
 def range_result(message: rpc_pb2.RangeResponse, revision: int, offset: int = 0) -> RangeResult:
     """Convert etcd's range response to a `RangeResult`."""
-    kvs = [key_value(kv, offset) for kv in message.kvs]
+    kvs = [parse_key_value(kv, offset) for kv in message.kvs]
     return RangeResult(
         (message.header.revision or revision) + offset, kvs, message.count, message.more
     )
@@ -76,8 +76,12 @@ def _compare_message(one: Compare, offset: int) -> rpc_pb2.Compare:
     number, field = next((n, f) for n, (target, f) in TARGETS.items() if target is one.target)
     result = next(number for number, text in OPERATORS.items() if text == one.op)
     message = rpc_pb2.Compare(result=result, target=number, key=one.key, range_end=one.end or b"")
-    is_revision = one.target in (Target.MOD, Target.CREATE) and isinstance(one.operand, int)
-    setattr(message, field, _in_etcd(int(one.operand), offset) if is_revision else one.operand)
+    is_revision = one.target in (CompareTarget.MOD, CompareTarget.CREATE) and isinstance(
+        one.operand, int
+    )
+    setattr(
+        message, field, _to_etcd_revision(int(one.operand), offset) if is_revision else one.operand
+    )
     return message
 
 
@@ -98,7 +102,7 @@ def _request_op(one: Op, offset: int) -> rpc_pb2.RequestOp:
             return rpc_pb2.RequestOp(request_delete_range=delete)
         case Range():
             return rpc_pb2.RequestOp(request_range=range_request(one, offset))
-        case Nested():
+        case NestedTxn():
             nested = txn_request(one.compares, one.success, one.failure, offset)
             return rpc_pb2.RequestOp(request_txn=nested)
 
@@ -114,7 +118,7 @@ def op_results(
                 results.append(range_result(message.response_range, revision, offset))
             case "response_put":
                 put = message.response_put
-                prev = key_value(put.prev_kv, offset) if put.HasField("prev_kv") else None
+                prev = parse_key_value(put.prev_kv, offset) if put.HasField("prev_kv") else None
                 results.append(PutResult(prev))
             case "response_txn":
                 txn = message.response_txn
@@ -122,17 +126,21 @@ def op_results(
                     NestedResult(txn.succeeded, op_results(txn.responses, revision, offset))
                 )
             case _:
-                gone = [key_value(kv, offset) for kv in message.response_delete_range.prev_kvs]
+                gone = [
+                    parse_key_value(kv, offset) for kv in message.response_delete_range.prev_kvs
+                ]
                 results.append(DeleteResult(gone))
     return results
 
 
-def event(message: kv_pb2.Event, offset: int = 0) -> Event:
+def parse_event(message: kv_pb2.Event, offset: int = 0) -> Event:
     """Convert an etcd watch event to the store's `Event`."""
-    prev = key_value(message.prev_kv, offset) if message.HasField("prev_kv") else None
-    return Event(key_value(message.kv, offset), prev, deleted=message.type == kv_pb2.Event.DELETE)
+    prev = parse_key_value(message.prev_kv, offset) if message.HasField("prev_kv") else None
+    return Event(
+        parse_key_value(message.kv, offset), prev, deleted=message.type == kv_pb2.Event.DELETE
+    )
 
 
-def _in_etcd(revision: int, offset: int) -> int:
+def _to_etcd_revision(revision: int, offset: int) -> int:
     """Return etcd's number for a revision. One from before the offset becomes 1, which no key has."""
     return max(revision - offset, 1) if revision > 0 else revision

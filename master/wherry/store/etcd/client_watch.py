@@ -44,7 +44,7 @@ class WatchStream:
         async with asyncio.timeout(_ANSWER_S):
             await self._call.write(request)
 
-    async def next(self, most_s: float) -> rpc_pb2.WatchResponse | None:
+    async def next_response(self, most_s: float) -> rpc_pb2.WatchResponse | None:
         """Return the watch's next response, or None after waiting at most `most_s` seconds.
 
         Raises:
@@ -57,14 +57,14 @@ class WatchStream:
         patience_s = _QUIET_S if self._read_at is None else max(0.0, self._read_at - now)
         await asyncio.wait([self._reading], timeout=min(most_s, patience_s))
         if not self._reading.done():
-            await self._doubt()
+            await self._probe_silent_member()
             return None
         response, self._reading, self._read_at = self._reading.result(), None, None
         if response is EOF:
             raise UnavailableError("etcd ended the watch")
         return response  # type: ignore[no-any-return]  # the call's type is not published
 
-    async def _doubt(self) -> None:
+    async def _probe_silent_member(self) -> None:
         now = asyncio.get_running_loop().time()
         if self._read_at is None:
             self._read_at = now + _ANSWER_S - _READ_S

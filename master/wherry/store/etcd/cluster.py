@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from wherry.store.etcd.service import Backend, RefusedError, served
+from wherry.store.etcd.service import EtcdBackend, RefusedError, unary_handler
 from wherry.store.kv import Range
 from wherry.store.members.membership import (
     AddMember,
@@ -20,80 +20,83 @@ from wherry.store.members.membership import (
     RemoveMember,
     UpdateMember,
 )
-from wherry.store.raft.machine import Lost
-from wherry.store.rpc.net import host_port
+from wherry.store.raft.machine import NoResult
+from wherry.store.rpc.net import split_host_port
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 _CHANGE_S: Final = 10.0
 
 
-class Cluster(rpc_pb2_grpc.ClusterServicer):
+class ClusterService(rpc_pb2_grpc.ClusterServicer):
     """etcd's Cluster service: lists and changes the members."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @served
+    @unary_handler
     async def MemberList(self, request: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
         """List the members."""
         if request.linearizable:
             await self.backend.store.range(Range(b"\0", count_only=True))
         return rpc_pb2.MemberListResponse(
-            header=self.backend.header(0), members=self._messages(self.backend.replica.members())
+            header=self.backend.header(0),
+            members=self._member_messages(self.backend.replica.members()),
         )
 
-    @served
+    @unary_handler
     async def MemberAdd(self, request: rpc_pb2.MemberAddRequest) -> rpc_pb2.MemberAddResponse:
         """Add a member; its process may start once the call has returned."""
-        peer = peer_of(request.peerURLs)
+        peer = parse_peer_url(request.peerURLs)
         before = {one.id for one in self.backend.replica.members()}
-        members = await self._change(AddMember("", peer, request.isLearner))
+        members = await self._change_members(AddMember("", peer, request.isLearner))
         added = next((one for one in members if one.peer == peer), None)
         if added is None:
             added = next(one for one in members if one.id not in before)
         return rpc_pb2.MemberAddResponse(
             header=self.backend.header(0),
-            member=self._message(added),
-            members=self._messages(members),
+            member=self._member_message(added),
+            members=self._member_messages(members),
         )
 
-    @served
+    @unary_handler
     async def MemberRemove(
         self, request: rpc_pb2.MemberRemoveRequest
     ) -> rpc_pb2.MemberRemoveResponse:
         """Remove a member permanently; its id is never used again."""
-        members = await self._change(RemoveMember(request.ID))
+        members = await self._change_members(RemoveMember(request.ID))
         return rpc_pb2.MemberRemoveResponse(
-            header=self.backend.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._member_messages(members)
         )
 
-    @served
+    @unary_handler
     async def MemberUpdate(
         self, request: rpc_pb2.MemberUpdateRequest
     ) -> rpc_pb2.MemberUpdateResponse:
         """Change a member's peer URL."""
-        members = await self._change(UpdateMember(request.ID, peer_of(request.peerURLs)))
+        members = await self._change_members(
+            UpdateMember(request.ID, parse_peer_url(request.peerURLs))
+        )
         return rpc_pb2.MemberUpdateResponse(
-            header=self.backend.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._member_messages(members)
         )
 
-    @served
+    @unary_handler
     async def MemberPromote(
         self, request: rpc_pb2.MemberPromoteRequest
     ) -> rpc_pb2.MemberPromoteResponse:
         """Promote a learner to a voting member."""
-        members = await self._change(PromoteMember(request.ID))
+        members = await self._change_members(PromoteMember(request.ID))
         return rpc_pb2.MemberPromoteResponse(
-            header=self.backend.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._member_messages(members)
         )
 
-    async def _change(
+    async def _change_members(
         self, change: AddMember | PromoteMember | RemoveMember | UpdateMember
     ) -> tuple[MemberInfo, ...]:
         loop = asyncio.get_running_loop()
-        done: asyncio.Future[tuple[MemberInfo, ...] | MemberError | Lost] = loop.create_future()
+        done: asyncio.Future[tuple[MemberInfo, ...] | MemberError | NoResult] = loop.create_future()
 
-        def reply(got: tuple[MemberInfo, ...] | MemberError | Lost) -> None:
+        def reply(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:
             if not done.done():
                 done.set_result(got)
 
@@ -102,20 +105,20 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
             async with asyncio.timeout(_CHANGE_S):
                 got = await done
         except TimeoutError:
-            got = Lost.UNKNOWN
-        if isinstance(got, Lost | MemberError):
-            raise refused(got)
+            got = NoResult.UNKNOWN
+        if isinstance(got, NoResult | MemberError):
+            raise member_change_error(got)
         return got
 
-    def _messages(self, members: Sequence[MemberInfo]) -> list[rpc_pb2.Member]:
-        return [self._message(one) for one in members]
+    def _member_messages(self, members: Sequence[MemberInfo]) -> list[rpc_pb2.Member]:
+        return [self._member_message(one) for one in members]
 
-    def _message(self, member: MemberInfo) -> rpc_pb2.Member:
+    def _member_message(self, member: MemberInfo) -> rpc_pb2.Member:
         """Convert a member to etcd's message; its client URL is its host with our own port."""
         options = self.backend.options
-        own_host, port = host_port(options.listen)
+        own_host, port = split_host_port(options.listen)
         peer = member.peer or options.peers.get(member.name, "")
-        host = host_port(peer)[0] if peer else own_host
+        host = split_host_port(peer)[0] if peer else own_host
         scheme = "https" if options.tls else "http"
         return rpc_pb2.Member(
             ID=member.id,
@@ -126,18 +129,18 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         )
 
 
-def refused(got: MemberError | Lost) -> RefusedError:
+def member_change_error(got: MemberError | NoResult) -> RefusedError:
     """Return etcd's gRPC error for a failed change of members or of the leader."""
     match got:
         case MemberError(code, message):
             return RefusedError(grpc.StatusCode[code], message)
-        case Lost.NOT_LEADER:
+        case NoResult.NOT_LEADER:
             return RefusedError(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
         case _:
             return RefusedError(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
 
 
-def peer_of(urls: Sequence[str]) -> str:
+def parse_peer_url(urls: Sequence[str]) -> str:
     """Return `host:port` of a member's peer URL; refuse unless `urls` is one valid URL."""
     try:
         (url,) = urls

@@ -18,13 +18,17 @@ from wherry.system.text import read_text
 _REFUSED: Final = ("TSI_DATA_CORRUPTED", "_ALERT_")
 
 
-def credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
+def channel_credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
     """Return gRPC's credentials for the files, however an editor has saved them.
 
     Raises:
         ConfigError: one is missing or no PEM, or the key is not the certificate's.
     """
-    ca, cert, key = _certificates(tls.ca), _certificates(tls.cert), read_text(tls.key).encode()
+    ca, cert, key = (
+        _read_certificates(tls.ca),
+        _read_certificates(tls.cert),
+        read_text(tls.key).encode(),
+    )
     if public_key_of(key) is None:
         raise ConfigError(f"{tls.key} is not a private key in PEM, or has a passphrase")
     if not has_key(cert, key):
@@ -32,9 +36,9 @@ def credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
     return grpc.ssl_channel_credentials(ca, key, cert)
 
 
-def _certificates(path: Path) -> bytes:
+def _read_certificates(path: Path) -> bytes:
     try:
-        trust.read(pem := read_text(path).encode())
+        trust.parse_certificates(pem := read_text(path).encode())
     except (ConfigError, ValueError) as error:
         if isinstance(error.__cause__, OSError):
             raise
@@ -42,12 +46,14 @@ def _certificates(path: Path) -> bytes:
     return pem
 
 
-def explained(details: str, tls: TlsFiles | None) -> str:
+def explain_connection_error(details: str, tls: TlsFiles | None) -> str:
     """Return gRPC's `details` of a failed connection; of a handshake, what to check instead."""
     if tls and "CERTIFICATE_VERIFY_FAILED" in details:
         return f"its certificate has expired, or is not signed by the CA {tls.ca}"
     if tls and any(word in details for word in _REFUSED):
-        end = format_time(trust.end_s(trust.read(_certificates(tls.cert))[0]))
+        end = format_time(
+            trust.not_after_s(trust.parse_certificates(_read_certificates(tls.cert))[0])
+        )
         return (
             f"it refuses {tls.cert}, which must be valid (it ends at {end}), allow client "
             "authentication, and hold the chain to etcd's --trusted-ca-file"

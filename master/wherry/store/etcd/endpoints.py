@@ -14,7 +14,7 @@ import grpc.aio
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd.credentials import credentials
+from wherry.store.etcd.credentials import channel_credentials
 
 _PING_S: Final = 10.0  # etcd ends connections that ping more often than every 5 s
 _PONG_S: Final = 5.0
@@ -33,7 +33,7 @@ _OPTIONS: Final = (
 )
 
 
-class Endpoint:
+class EtcdEndpoint:
     """One etcd member, as `host:port`; the connection opens at the first call."""
 
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
@@ -53,11 +53,11 @@ class Endpoint:
             )
         return self._channel
 
-    def agreed(self, now_s: float) -> None:
+    def record_quorum_reply(self, now_s: float) -> None:
         """Record that this member has just answered a request that needs a quorum."""
         self._agreed_s = now_s
 
-    def agreed_within(self, seconds: float, now_s: float) -> bool:
+    def had_quorum_within(self, seconds: float, now_s: float) -> bool:
         """Tell whether this member has answered with a quorum within the last `seconds`."""
         return now_s - self._agreed_s < seconds
 
@@ -68,7 +68,7 @@ class Endpoint:
             await channel.close(None)
 
 
-class Endpoints:
+class EtcdEndpoints:
     """All etcd members; requests go to the first.
 
     Args:
@@ -80,15 +80,15 @@ class Endpoints:
         if not addresses:
             raise ConfigError("no etcd endpoint is given")
         self.tls = tls
-        read = credentials(tls) if tls is not None else None
-        self._endpoints = [Endpoint(address, read) for address in addresses]
+        read = channel_credentials(tls) if tls is not None else None
+        self._endpoints = [EtcdEndpoint(address, read) for address in addresses]
 
     @property
-    def current(self) -> Endpoint:
+    def current(self) -> EtcdEndpoint:
         """The member that requests go to."""
         return self._endpoints[0]
 
-    def leave(self, endpoint: Endpoint) -> None:
+    def fail_over_from(self, endpoint: EtcdEndpoint) -> None:
         """Switch to another member because `endpoint` failed; repeated calls switch only once."""
         self._endpoints.remove(endpoint)
         self._endpoints.append(endpoint)

@@ -1,28 +1,28 @@
 """etcd's KV service."""
 
 from wherry.store.etcd import messages as wire
-from wherry.store.etcd.service import Backend, served
+from wherry.store.etcd.service import EtcdBackend, unary_handler
 from wherry.store.kv import DeleteResult, KeyNotFoundError, LeaseNotFoundError, PutResult
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 
-class KV(rpc_pb2_grpc.KVServicer):
+class KVService(rpc_pb2_grpc.KVServicer):
     """etcd's KV service."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @served
+    @unary_handler
     async def Range(self, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
         """Read a key or a range of keys."""
         result = await self.backend.store.range(
             wire.range_op(request), serializable=request.serializable
         )
         return wire.range_message(
-            wire.arrange(request, result), self.backend.header(result.revision)
+            wire.filter_sort_and_limit(request, result), self.backend.header(result.revision)
         )
 
-    @served
+    @unary_handler
     async def Put(self, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
         """Write a key."""
         try:
@@ -38,7 +38,7 @@ class KV(rpc_pb2_grpc.KVServicer):
             prev_kv=wire.kv_message(prev) if prev else None,
         )
 
-    @served
+    @unary_handler
     async def DeleteRange(self, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
         """Delete a key or a range of keys."""
         done = await self.backend.store.txn([], [wire.delete_op(request)])
@@ -50,20 +50,20 @@ class KV(rpc_pb2_grpc.KVServicer):
             prev_kvs=[wire.kv_message(kv) for kv in gone] if request.prev_kv else [],
         )
 
-    @served
+    @unary_handler
     async def Txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
         """Run a transaction: the comparisons choose one of its two branches."""
-        wire.check_size(request)
-        success = [wire.op(one) for one in request.success]
-        failure = [wire.op(one) for one in request.failure]
+        wire.check_txn_size(request)
+        success = [wire.parse_op(one) for one in request.success]
+        failure = [wire.parse_op(one) for one in request.failure]
         done = await self.backend.store.txn(
-            [wire.compare(one) for one in request.compare], success, failure
+            [wire.parse_compare(one) for one in request.compare], success, failure
         )
         response = wire.txn_message(request, done)
         response.header.CopyFrom(self.backend.header(done.revision))
         return response
 
-    @served
+    @unary_handler
     async def Compact(self, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
         """Discard old revisions. `physical` is ignored: their memory is freed soon anyway."""
         await self.backend.store.compact(request.revision)

@@ -6,7 +6,7 @@ from typing import Final
 import grpc
 
 from wherry.api.errors import UnavailableError
-from wherry.store.etcd.service import Backend, Context, RefusedError, served
+from wherry.store.etcd.service import Context, EtcdBackend, RefusedError, unary_handler
 from wherry.store.kv import LeaseNotFoundError, NoSpaceError, Range
 from wherry.store.mvcc.entry import SPACE_EXCEEDED
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
@@ -15,24 +15,24 @@ MAX_TTL_S: Final = 9_000_000_000
 MIN_TTL_S: Final = 2  # 1.5 election time-outs, so that a change of leaders ends no lease
 
 
-class Lease(rpc_pb2_grpc.LeaseServicer):
+class LeaseService(rpc_pb2_grpc.LeaseServicer):
     """etcd's Lease service."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @served
+    @unary_handler
     async def LeaseGrant(self, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
         """Grant a lease, of the id that is asked for or of one that the store chooses."""
         if request.TTL > MAX_TTL_S:
             raise RefusedError(grpc.StatusCode.OUT_OF_RANGE, "etcdserver: too large lease TTL")
-        if self.backend.replica.shortage.refusing:  # as etcd; the API server's grants go on
+        if self.backend.replica.shortage.refuses_writes:  # as etcd; the API server's grants go on
             raise NoSpaceError(SPACE_EXCEEDED)
         ttl_s = max(MIN_TTL_S, request.TTL)
         lease = await self.backend.store.lease_grant(ttl_s, request.ID)
         return rpc_pb2.LeaseGrantResponse(header=self.backend.header(), ID=lease, TTL=ttl_s)
 
-    @served
+    @unary_handler
     async def LeaseRevoke(self, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:
         """End a lease and delete its keys."""
         await self.backend.store.lease_revoke(request.ID)
@@ -54,7 +54,7 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
                 header=self.backend.header(), ID=request.ID, TTL=ttl_s
             )
 
-    @served
+    @unary_handler
     async def LeaseTimeToLive(
         self, request: rpc_pb2.LeaseTimeToLiveRequest
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
@@ -73,7 +73,7 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
             answer.keys.extend(sorted(lease.keys) if lease is not None else ())
         return answer
 
-    @served
+    @unary_handler
     async def LeaseLeases(
         self, _request: rpc_pb2.LeaseLeasesRequest
     ) -> rpc_pb2.LeaseLeasesResponse:
@@ -85,6 +85,6 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
         )
 
 
-async def _catch_up(backend: Backend) -> None:
+async def _catch_up(backend: EtcdBackend) -> None:
     """Wait until this replica has applied every acknowledged write."""
     await backend.store.range(Range(b"\0", count_only=True))

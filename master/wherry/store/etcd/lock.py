@@ -12,16 +12,16 @@ from typing import Final
 
 import grpc
 
-from wherry.store.etcd.service import Backend, RefusedError, served
+from wherry.store.etcd.service import EtcdBackend, RefusedError, unary_handler
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
     KeyValue,
     LeaseNotFoundError,
     Put,
     Range,
     RangeResult,
-    Target,
     TxnResult,
     prefix_end,
 )
@@ -34,27 +34,27 @@ _TTL_S: Final = 60  # of a lease that the client did not bring
 _NO_LEASE: Final = (grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not found")
 
 
-class Queue:
+class WaiterQueue:
     """The waiters for an etcd lock or election: its keys, ordered by create revision."""
 
     def __init__(self, store: StoreClient, name: bytes) -> None:
         self._store = store
         self.prefix = name + b"/"
 
-    async def join(self, lease: int, value: bytes = b"") -> KeyValue:
+    async def enqueue(self, lease: int, value: bytes = b"") -> KeyValue:
         """Enqueue the key `name/lease` unless it exists; return it. Lease 0 grants a new lease."""
         if not lease:
             lease = await self._store.lease_grant(_TTL_S)
         key = b"%b%x" % (self.prefix, lease)
-        absent = Compare(key, Target.CREATE, "=", 0)
+        absent = Compare(key, CompareTarget.CREATE, "=", 0)
         mine = Range(key)
         try:
             done = await self._store.txn([absent], [Put(key, value, lease), mine], [mine])
         except LeaseNotFoundError as error:
             raise RefusedError(*_NO_LEASE) from error
-        return _only(done)
+        return _last_range_key_value(done)
 
-    async def wait(self, mine: KeyValue) -> None:
+    async def wait_for_turn(self, mine: KeyValue) -> None:
         """Return when no older key than `mine` is left; delete `mine` if the wait is cancelled.
 
         Raises:
@@ -63,37 +63,37 @@ class Queue:
         try:
             while True:
                 found = await self._store.range(Range(self.prefix, prefix_end(self.prefix)))
-                _check_there(mine, found.kvs)
+                _require_own_key(mine, found.kvs)
                 before = [kv for kv in found.kvs if kv.create_revision < mine.create_revision]
                 if not before:
                     return
                 last = max(before, key=lambda kv: kv.create_revision)
-                await self._deleted(last.key, mine.key, found.revision)
+                await self._wait_until_deleted(last.key, mine.key, found.revision)
         except BaseException:
             with contextlib.suppress(Exception):  # it ends with the lease, at the latest
-                await self.leave(mine.key, mine.create_revision)
+                await self.dequeue(mine.key, mine.create_revision)
             raise
 
-    async def _deleted(self, key: bytes, own: bytes, revision: int) -> None:
+    async def _wait_until_deleted(self, key: bytes, own: bytes, revision: int) -> None:
         watch = self._store.watch(self.prefix, prefix_end(self.prefix), revision=revision)
         async with contextlib.aclosing(watch) as batches:  # type: ignore[type-var]  # a generator
             async for batch in batches:
                 if any(e.deleted and e.kv.key in (key, own) for e in batch.events):
                     return
 
-    async def first(self) -> tuple[KeyValue | None, int]:
+    async def current_holder(self) -> tuple[KeyValue | None, int]:
         """Return the oldest key, which holds the lock (None if empty), and the read's revision."""
         found = await self._store.range(Range(self.prefix, prefix_end(self.prefix)))
         return first_created(found.kvs), found.revision
 
-    async def leave(self, key: bytes, created: int) -> int:
+    async def dequeue(self, key: bytes, created: int) -> int:
         """Delete a key if its create revision is still `created`; return the store's revision."""
-        same = Compare(key, Target.CREATE, "=", created)
+        same = Compare(key, CompareTarget.CREATE, "=", created)
         done = await self._store.txn([same], [DeleteRange(key)])
         return done.revision
 
 
-def _check_there(mine: KeyValue, kvs: Sequence[KeyValue]) -> None:
+def _require_own_key(mine: KeyValue, kvs: Sequence[KeyValue]) -> None:
     if all(kv.create_revision != mine.create_revision for kv in kvs):
         raise RefusedError(*_NO_LEASE)
 
@@ -103,28 +103,28 @@ def first_created(kvs: Sequence[KeyValue]) -> KeyValue | None:
     return min(kvs, key=lambda kv: kv.create_revision, default=None)
 
 
-def _only(done: TxnResult) -> KeyValue:
+def _last_range_key_value(done: TxnResult) -> KeyValue:
     result = done.results[-1]
     if not isinstance(result, RangeResult):
         raise TypeError(f"a range gave {result!r}")
     return result.kvs[0]
 
 
-class Lock(lock_pb2_grpc.LockServicer):
+class LockService(lock_pb2_grpc.LockServicer):
     """etcd's Lock service."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @served
+    @unary_handler
     async def Lock(self, request: lock_pb2.LockRequest) -> lock_pb2.LockResponse:
         """Wait for the lock. It is held until `Unlock`, or until the lease ends."""
-        queue = Queue(self.backend.store, request.name)
-        mine = await queue.join(request.lease)
-        await queue.wait(mine)
+        queue = WaiterQueue(self.backend.store, request.name)
+        mine = await queue.enqueue(request.lease)
+        await queue.wait_for_turn(mine)
         return lock_pb2.LockResponse(header=self.backend.header(), key=mine.key)
 
-    @served
+    @unary_handler
     async def Unlock(self, request: lock_pb2.UnlockRequest) -> lock_pb2.UnlockResponse:
         """Release the lock."""
         if not request.key:

@@ -8,14 +8,14 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.store.backup.stream import snapshot_bytes
-from wherry.store.etcd.cluster import refused
-from wherry.store.etcd.service import Backend, served, streamed
+from wherry.store.etcd.cluster import member_change_error
+from wherry.store.etcd.service import EtcdBackend, streaming_handler, unary_handler
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range
 from wherry.store.members.membership import TRANSFER_TIMEOUT, MemberError
 from wherry.store.mvcc.entry import NOSPACE
-from wherry.store.mvcc.snapshot import ReplacedError
+from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 log = logging.getLogger(__name__)
@@ -25,13 +25,13 @@ _MOVE_S: Final = 5.0
 _AT_ONCE: Final = 1000  # keys, or revisions, that are hashed before others get their turn
 
 
-class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
+class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
     """etcd's Maintenance service: status, alarms, hashes, snapshots and leader transfer."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @served
+    @unary_handler
     async def Status(self, _request: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
         """Return this member's status: leader, Raft term and indexes, data size and alarms."""
         replica = self.backend.replica
@@ -57,7 +57,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             errors=errors,
         )
 
-    @served
+    @unary_handler
     async def Alarm(self, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
         """List, raise or clear alarms. Under NOSPACE only deletions are written."""
         if request.action == rpc_pb2.AlarmRequest.GET:
@@ -74,7 +74,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             known = (request.memberID, request.alarm) in self.backend.replica.alarms()
             raised = [(request.memberID, request.alarm)] if active or known else []
             if request.alarm in (NOSPACE, rpc_pb2.CORRUPT):
-                await self.backend.store.alarm(request.memberID, request.alarm, active=active)
+                await self.backend.store.set_alarm(request.memberID, request.alarm, active=active)
                 log.warning("alarm", extra={"member": f"{request.memberID:x}", "active": active})
         return rpc_pb2.AlarmResponse(
             header=self.backend.header(),
@@ -84,13 +84,13 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             ],
         )
 
-    @served
+    @unary_handler
     async def Defragment(self, _request: rpc_pb2.DefragmentRequest) -> rpc_pb2.DefragmentResponse:
         """Do nothing: there is no database file with holes, the state is in memory."""
         log.info("nothing to defragment: the log is trimmed and snapshots are rewritten")
         return rpc_pb2.DefragmentResponse()
 
-    @served
+    @unary_handler
     async def Hash(self, _request: rpc_pb2.HashRequest) -> rpc_pb2.HashResponse:
         """Hash the whole state; members that have applied the same entries get the same hash."""
         return rpc_pb2.HashResponse(
@@ -98,7 +98,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             hash=zlib.crc32(self.backend.replica.state.digest().encode()),
         )
 
-    @served
+    @unary_handler
     async def HashKV(self, request: rpc_pb2.HashKVRequest) -> rpc_pb2.HashKVResponse:
         """Hash the keys up to a revision; members with the same compact revision get the same hash."""
         state = self.backend.replica.state
@@ -115,7 +115,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             hash_revision=revision,
         )
 
-    @streamed
+    @streaming_handler
     async def Snapshot(
         self, _request: rpc_pb2.SnapshotRequest
     ) -> AsyncIterator[rpc_pb2.SnapshotResponse]:
@@ -126,12 +126,14 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             async for data in pieces:
                 yield rpc_pb2.SnapshotResponse(header=header, blob=data)
 
-    @served
+    @unary_handler
     async def MoveLeader(self, request: rpc_pb2.MoveLeaderRequest) -> rpc_pb2.MoveLeaderResponse:
         """Transfer leadership to another member; only the leader accepts this call."""
-        done: asyncio.Future[MemberError | Lost | None] = asyncio.get_running_loop().create_future()
+        done: asyncio.Future[MemberError | NoResult | None] = (
+            asyncio.get_running_loop().create_future()
+        )
 
-        def reply(got: MemberError | Lost | None) -> None:
+        def reply(got: MemberError | NoResult | None) -> None:
             if not done.done():
                 done.set_result(got)
 
@@ -142,7 +144,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
         except TimeoutError:
             got = TRANSFER_TIMEOUT
         if got is not None:
-            raise refused(got)
+            raise member_change_error(got)
         return rpc_pb2.MoveLeaderResponse(header=self.backend.header())
 
 
@@ -150,33 +152,33 @@ async def hash_kv(state: MvccState, revision: int) -> int:
     """Hash the keys' values at the compact revision, and every change from there to `revision`.
 
     Raises:
-        ReplacedError: another member's snapshot took the place of the state meanwhile.
+        StateReplacedError: another member's snapshot took the place of the state meanwhile.
     """
     compacted, replaced, total = state.compact_revision, state.replaced, 0
     state.pins += 1
     try:
         for count, key in enumerate(state.all_keys()):
-            kv = state.peek(key, compacted)
+            kv = state.peek_version(key, compacted)
             if kv is not None:
-                total = zlib.crc32(_line(kv), total)
+                total = zlib.crc32(_encode_for_hash(kv), total)
             if count % _AT_ONCE == _AT_ONCE - 1:
-                await _pause(state, replaced)
-        for count, events in enumerate(state.kept_events(compacted, revision)):
+                await _yield_and_check_state(state, replaced)
+        for count, events in enumerate(state.retained_events(compacted, revision)):
             for event in events:
-                total = zlib.crc32(_line(event.kv), total)
+                total = zlib.crc32(_encode_for_hash(event.kv), total)
             if count % _AT_ONCE == _AT_ONCE - 1:
-                await _pause(state, replaced)
+                await _yield_and_check_state(state, replaced)
     finally:
         state.pins -= 1
     return total
 
 
-async def _pause(state: MvccState, replaced: int) -> None:
+async def _yield_and_check_state(state: MvccState, replaced: int) -> None:
     await asyncio.sleep(0)
     if state.replaced != replaced:
-        raise ReplacedError("a snapshot replaced the state")
+        raise StateReplacedError("a snapshot replaced the state")
 
 
-def _line(kv: KeyValue) -> bytes:
+def _encode_for_hash(kv: KeyValue) -> bytes:
     numbers = f"{kv.create_revision} {kv.mod_revision} {kv.version} {kv.lease}"
     return b"%d %b %d %b %b" % (len(kv.key), kv.key, len(kv.value), kv.value, numbers.encode())

@@ -8,30 +8,30 @@ from typing import Final
 
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
     KeyValue,
-    Nested,
     NestedResult,
+    NestedTxn,
     Op,
     OpResult,
     Put,
     PutResult,
     Range,
     RangeResult,
-    Target,
     TxnResult,
 )
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 
 MAX_TXN_OPS: Final = 128
 TARGETS: Final = {
-    rpc_pb2.Compare.VERSION: (Target.VERSION, "version"),
-    rpc_pb2.Compare.CREATE: (Target.CREATE, "create_revision"),
-    rpc_pb2.Compare.MOD: (Target.MOD, "mod_revision"),
-    rpc_pb2.Compare.VALUE: (Target.VALUE, "value"),
-    rpc_pb2.Compare.LEASE: (Target.LEASE, "lease"),
+    rpc_pb2.Compare.VERSION: (CompareTarget.VERSION, "version"),
+    rpc_pb2.Compare.CREATE: (CompareTarget.CREATE, "create_revision"),
+    rpc_pb2.Compare.MOD: (CompareTarget.MOD, "mod_revision"),
+    rpc_pb2.Compare.VALUE: (CompareTarget.VALUE, "value"),
+    rpc_pb2.Compare.LEASE: (CompareTarget.LEASE, "lease"),
 }
 OPERATORS: Final = {
     rpc_pb2.Compare.EQUAL: "=",
@@ -51,7 +51,7 @@ _SORT_KEYS = {
 # ---- from etcd's messages
 
 
-def needs_everything(request: rpc_pb2.RangeRequest) -> bool:
+def needs_all_keys(request: rpc_pb2.RangeRequest) -> bool:
     """Tell whether sorting or filtering must see all keys before `limit` may be applied."""
     return (
         request.sort_order != rpc_pb2.RangeRequest.NONE
@@ -65,7 +65,7 @@ def needs_everything(request: rpc_pb2.RangeRequest) -> bool:
     )
 
 
-def _sorts(request: rpc_pb2.RangeRequest) -> bool:
+def _has_custom_sort(request: rpc_pb2.RangeRequest) -> bool:
     """Whether the request asks for another order than ascending keys."""
     return (
         request.sort_order == rpc_pb2.RangeRequest.DESCEND
@@ -74,29 +74,31 @@ def _sorts(request: rpc_pb2.RangeRequest) -> bool:
 
 
 def range_op(request: rpc_pb2.RangeRequest) -> Range:
-    """Convert etcd's RangeRequest to a `Range`; `arrange` later filters, sorts and limits."""
+    """Convert etcd's RangeRequest to a `Range`; `filter_sort_and_limit` later filters, sorts and limits."""
     _check_key(request.key)
     limit = max(0, request.limit)
-    if needs_everything(request):
+    if needs_all_keys(request):
         limit = 0
-    elif _sorts(request) and limit:  # etcd without an order sorts what it reads: one key more
+    elif (
+        _has_custom_sort(request) and limit
+    ):  # etcd without an order sorts what it reads: one key more
         limit += 1
     return Range(
         request.key,
         request.range_end or None,
         limit,
         max(0, request.revision),
-        request.keys_only and not (needs_everything(request) or _sorts(request)),
+        request.keys_only and not (needs_all_keys(request) or _has_custom_sort(request)),
         request.count_only,
     )
 
 
-def arrange(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
+def filter_sort_and_limit(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
     """Apply the request's revision filters, sort order and limit to the store's `result`."""
-    if not (needs_everything(request) or _sorts(request)) or request.count_only:
+    if not (needs_all_keys(request) or _has_custom_sort(request)) or request.count_only:
         return result
-    kvs = [kv for kv in result.kvs if _passes(request, kv)]
-    if _sorts(request):
+    kvs = [kv for kv in result.kvs if _passes_revision_filters(request, kv)]
+    if _has_custom_sort(request):
         descend = request.sort_order == rpc_pb2.RangeRequest.DESCEND
         kvs.sort(key=_SORT_KEYS[request.sort_target], reverse=descend)
     more = 0 < request.limit < len(kvs)
@@ -110,7 +112,7 @@ def arrange(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
     return RangeResult(result.revision, kvs, result.count, more)
 
 
-def _passes(request: rpc_pb2.RangeRequest, kv: KeyValue) -> bool:
+def _passes_revision_filters(request: rpc_pb2.RangeRequest, kv: KeyValue) -> bool:
     return (
         kv.mod_revision >= request.min_mod_revision
         and (not request.max_mod_revision or kv.mod_revision <= request.max_mod_revision)
@@ -137,17 +139,17 @@ def delete_op(request: rpc_pb2.DeleteRangeRequest) -> DeleteRange:
     return DeleteRange(request.key, request.range_end or None)
 
 
-def check_size(request: rpc_pb2.TxnRequest, most: int = MAX_TXN_OPS) -> None:
+def check_txn_size(request: rpc_pb2.TxnRequest, most: int = MAX_TXN_OPS) -> None:
     """Refuse a transaction with more than `most` operations; nested ones count, too."""
     size = max(len(request.compare), len(request.success), len(request.failure))
     if size > most:
         raise ValueError("etcdserver: too many operations in txn request")
     for one in (*request.success, *request.failure):
         if one.WhichOneof("request") == "request_txn":
-            check_size(one.request_txn, most - size)
+            check_txn_size(one.request_txn, most - size)
 
 
-def op(request: rpc_pb2.RequestOp) -> Op:
+def parse_op(request: rpc_pb2.RequestOp) -> Op:
     """Convert one operation of etcd's transaction request to the store's type."""
     match request.WhichOneof("request"):
         case "request_range":
@@ -158,16 +160,16 @@ def op(request: rpc_pb2.RequestOp) -> Op:
             return delete_op(request.request_delete_range)
         case "request_txn":
             txn = request.request_txn
-            return Nested(
-                [compare(one) for one in txn.compare],
-                [op(one) for one in txn.success],
-                [op(one) for one in txn.failure],
+            return NestedTxn(
+                [parse_compare(one) for one in txn.compare],
+                [parse_op(one) for one in txn.success],
+                [parse_op(one) for one in txn.failure],
             )
         case _:
             raise ValueError("etcdserver: key not found")  # what etcd says of an empty operation
 
 
-def compare(request: rpc_pb2.Compare) -> Compare:
+def parse_compare(request: rpc_pb2.Compare) -> Compare:
     """Convert one comparison of etcd's transaction request to the store's type."""
     _check_key(request.key)
     target, field = TARGETS[request.target]
@@ -214,11 +216,11 @@ def range_message(
 
 def txn_message(request: rpc_pb2.TxnRequest, done: TxnResult) -> rpc_pb2.TxnResponse:
     """Convert a transaction's result to etcd's TxnResponse, leaving the header to the caller."""
-    before = done.revision - int(_writes(done.results))
-    return _txn_message(request, done.succeeded, done.results, _Revision(before))
+    before = done.revision - int(_has_writes(done.results))
+    return _txn_message(request, done.succeeded, done.results, _TxnRevisionTracker(before))
 
 
-class _Revision:
+class _TxnRevisionTracker:
     """Tracks the revision in a transaction's response headers, which rises at its first write."""
 
     def __init__(self, before: int) -> None:
@@ -230,11 +232,11 @@ class _Revision:
         return rpc_pb2.ResponseHeader(revision=self.before + int(self.written))
 
 
-def _writes(results: Sequence[OpResult]) -> bool:
+def _has_writes(results: Sequence[OpResult]) -> bool:
     return any(
         isinstance(one, PutResult)
         or (isinstance(one, DeleteResult) and bool(one.deleted))
-        or (isinstance(one, NestedResult) and _writes(one.results))
+        or (isinstance(one, NestedResult) and _has_writes(one.results))
         for one in results
     )
 
@@ -243,7 +245,7 @@ def _txn_message(
     request: rpc_pb2.TxnRequest,
     succeeded: bool,  # noqa: FBT001  # a field of the result
     results: Sequence[OpResult],
-    revision: _Revision,
+    revision: _TxnRevisionTracker,
 ) -> rpc_pb2.TxnResponse:
     taken = request.success if succeeded else request.failure
     return rpc_pb2.TxnResponse(
@@ -255,12 +257,12 @@ def _txn_message(
 
 
 def _op_message(
-    request: rpc_pb2.RequestOp, result: OpResult, revision: _Revision
+    request: rpc_pb2.RequestOp, result: OpResult, revision: _TxnRevisionTracker
 ) -> rpc_pb2.ResponseOp:
     """Convert the result of one operation, with the fields that its request asked for."""
     match result:
         case RangeResult():
-            found = arrange(request.request_range, result)
+            found = filter_sort_and_limit(request.request_range, result)
             return rpc_pb2.ResponseOp(response_range=range_message(found, revision.header()))
         case PutResult():
             previous = result.prev if request.request_put.prev_kv else None

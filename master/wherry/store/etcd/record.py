@@ -15,7 +15,7 @@ from wherry.store.kv import Put
 KEY: Final = b"/wherry/cluster"
 
 
-class Record(msgspec.Struct, frozen=True):
+class ClusterRecord(msgspec.Struct, frozen=True):
     """The value of `KEY`; an etcd without it has the defaults.
 
     Attributes:
@@ -28,14 +28,14 @@ class Record(msgspec.Struct, frozen=True):
     offset: int = 0
     source: str = ""
 
-    def put(self) -> Put:
+    def to_put_op(self) -> Put:
         """Return the operation that stores this record."""
         return Put(KEY, msgspec.json.encode(self))
 
 
-def parse_record(value: bytes) -> Record:
+def parse_record(value: bytes) -> ClusterRecord:
     """Parse the value of `KEY`; a damaged one is that of no cluster."""
     try:
-        return msgspec.json.decode(value, type=Record)
+        return msgspec.json.decode(value, type=ClusterRecord)
     except msgspec.DecodeError:
-        return Record()
+        return ClusterRecord()

@@ -13,17 +13,17 @@ from typing import Any, Final
 import grpc
 
 from wherry.api.errors import ConfigError
-from wherry.store.etcd.cluster import Cluster
-from wherry.store.etcd.election import Election
-from wherry.store.etcd.kv import KV
-from wherry.store.etcd.lease import Lease
-from wherry.store.etcd.lock import Lock
-from wherry.store.etcd.maintenance import Maintenance
-from wherry.store.etcd.service import Backend, Context, EtcdOptions
+from wherry.store.etcd.cluster import ClusterService
+from wherry.store.etcd.election import ElectionService
+from wherry.store.etcd.kv import KVService
+from wherry.store.etcd.lease import LeaseService
+from wherry.store.etcd.lock import LockService
+from wherry.store.etcd.maintenance import MaintenanceService
+from wherry.store.etcd.service import Context, EtcdBackend, EtcdOptions
 from wherry.store.etcd.watch import WatchSession
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import host_port
+from wherry.store.rpc.net import split_host_port
 from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.etcd import (
     auth_pb2,
@@ -53,7 +53,7 @@ class EtcdServer:
                 f"{options.listen} is not a loopback address: etcd's API needs certificates there"
             )
         self._options = options
-        self._backend = Backend(replica, store, options)
+        self._backend = EtcdBackend(replica, store, options)
 
     async def run(self) -> None:
         """Serve all of etcd's gRPC services on the listen address, until cancelled."""
@@ -65,14 +65,14 @@ class EtcdServer:
             ]
         )
         backend = self._backend
-        rpc_pb2_grpc.add_KVServicer_to_server(KV(backend), server)
-        rpc_pb2_grpc.add_WatchServicer_to_server(Watch(backend), server)
-        rpc_pb2_grpc.add_LeaseServicer_to_server(Lease(backend), server)
-        rpc_pb2_grpc.add_ClusterServicer_to_server(Cluster(backend), server)
-        rpc_pb2_grpc.add_MaintenanceServicer_to_server(Maintenance(backend), server)
-        add_auth(backend, server)
-        lock_pb2_grpc.add_LockServicer_to_server(Lock(backend), server)
-        election_pb2_grpc.add_ElectionServicer_to_server(Election(backend), server)
+        rpc_pb2_grpc.add_KVServicer_to_server(KVService(backend), server)
+        rpc_pb2_grpc.add_WatchServicer_to_server(WatchService(backend), server)
+        rpc_pb2_grpc.add_LeaseServicer_to_server(LeaseService(backend), server)
+        rpc_pb2_grpc.add_ClusterServicer_to_server(ClusterService(backend), server)
+        rpc_pb2_grpc.add_MaintenanceServicer_to_server(MaintenanceService(backend), server)
+        add_auth_service(backend, server)
+        lock_pb2_grpc.add_LockServicer_to_server(LockService(backend), server)
+        election_pb2_grpc.add_ElectionServicer_to_server(ElectionService(backend), server)
         self._bind(server)
         await server.start()
         try:
@@ -91,10 +91,10 @@ class EtcdServer:
             raise ConfigError(f"cannot listen on {listen}: {error}") from error
 
 
-class Watch(rpc_pb2_grpc.WatchServicer):
+class WatchService(rpc_pb2_grpc.WatchServicer):
     """etcd's Watch service; a `WatchSession` serves each stream."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
     async def Watch(
@@ -108,14 +108,14 @@ class Watch(rpc_pb2_grpc.WatchServicer):
 
 
 def _is_loopback(listen: str) -> bool:
-    host, _ = host_port(listen)
+    host, _ = split_host_port(listen)
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
 
 
-def add_auth(backend: Backend, server: grpc.aio.Server) -> None:
+def add_auth_service(backend: EtcdBackend, server: grpc.aio.Server) -> None:
     """Serve etcd's Auth service, whose methods all refuse with UNIMPLEMENTED and the reason.
 
     Only the client's certificate decides who may use the store: there are no passwords, tokens or

@@ -22,8 +22,8 @@ from wherry.store.kv import (
 from wherry.store.mvcc.entry import LeaseExistsError
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Identity
-from wherry.store.rpc.server import may_use
+from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.server import may_use_store
 from wherry.wire.etcd import rpc_pb2
 
 Request = TypeVar("Request")
@@ -63,7 +63,7 @@ class RefusedError(Exception):
 _TOLD: Final[tuple[type[Exception], ...]] = (RefusedError, ValueError, *_ERRORS)
 
 
-def status_of(error: Exception) -> tuple[grpc.StatusCode, str] | None:
+def grpc_status_for(error: Exception) -> tuple[grpc.StatusCode, str] | None:
     """Return etcd's gRPC status for an error of the store; None if the error is a bug."""
     if isinstance(error, RefusedError):
         return error.code, error.text
@@ -88,7 +88,7 @@ class EtcdOptions:
     peers: Mapping[str, str]
 
 
-class Backend:
+class EtcdBackend:
     """The state that etcd's services share: replica, store client and authorized certificates."""
 
     def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
@@ -119,12 +119,12 @@ class Backend:
             user, groups = identity(pem)
             if len(self._known) > _KNOWN_CERTIFICATES:
                 self._known.clear()
-            allowed = self._known[pem] = may_use(Identity(user, groups))
+            allowed = self._known[pem] = may_use_store(PeerIdentity(user, groups))
         if not allowed:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 
 
-def served(
+def unary_handler(
     method: Callable[[Any, Request], Awaitable[Response]],
 ) -> Callable[[Any, Request, Context], Awaitable[Response]]:
     """Wrap a unary method: authorize the client, and turn the store's errors into gRPC statuses."""
@@ -135,7 +135,7 @@ def served(
         try:
             return await method(self, request)
         except _TOLD as error:
-            told = status_of(error)
+            told = grpc_status_for(error)
             if told is None:
                 raise
             return await context.abort(*told)
@@ -143,7 +143,7 @@ def served(
     return call
 
 
-def streamed(
+def streaming_handler(
     method: Callable[[Any, Request], AsyncIterator[Response]],
 ) -> Callable[[Any, Request, Context], AsyncIterator[Response]]:
     """Wrap a streaming method: authorize the client, and turn store errors into gRPC statuses."""
@@ -155,7 +155,7 @@ def streamed(
             async for response in method(self, request):
                 yield response
         except _TOLD as error:
-            told = status_of(error)
+            told = grpc_status_for(error)
             if told is None:
                 raise
             await context.abort(*told)

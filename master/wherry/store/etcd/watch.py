@@ -7,7 +7,7 @@ from typing import Final
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd import messages as wire
 from wherry.store.kv import CompactedError, Event, WatchBatch
-from wherry.store.mvcc.entry import MAX_COMMAND_BYTES, covers
+from wherry.store.mvcc.entry import MAX_COMMAND_BYTES, range_contains
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 
@@ -33,7 +33,7 @@ class WatchSession:
     ) -> AsyncIterator[rpc_pb2.WatchResponse]:
         """Yield the responses of one watch stream until the client ends it or disconnects."""
         async with asyncio.TaskGroup() as tasks:
-            reader = tasks.create_task(self._read(requests, tasks))
+            reader = tasks.create_task(self._read_requests(requests, tasks))
             try:
                 while (response := await self._queue.get()) is not None:
                     yield response
@@ -42,26 +42,28 @@ class WatchSession:
                 for _, task in self._watches.values():
                     task.cancel()
 
-    async def _read(
+    async def _read_requests(
         self, requests: AsyncIterator[rpc_pb2.WatchRequest], tasks: asyncio.TaskGroup
     ) -> None:
         async for request in requests:
             match request.WhichOneof("request_union"):
                 case "create_request":
-                    await self._create(request.create_request, tasks)
+                    await self._create_watch(request.create_request, tasks)
                 case "cancel_request":
-                    await self._cancel(request.cancel_request.watch_id)
+                    await self._cancel_watch(request.cancel_request.watch_id)
                 case "progress_request":
-                    await self._progress()
+                    await self._send_progress()
                 case None:
                     pass
         if not self._watches:
             await self._queue.put(None)
 
-    async def _create(self, request: rpc_pb2.WatchCreateRequest, tasks: asyncio.TaskGroup) -> None:
+    async def _create_watch(
+        self, request: rpc_pb2.WatchCreateRequest, tasks: asyncio.TaskGroup
+    ) -> None:
         key = request.key or b"\0"  # as in etcd
         end = request.range_end or None
-        number = request.watch_id or self._free_id()
+        number = request.watch_id or self._next_free_watch_id()
         header = self._header(None)
         reason = ""
         if end is not None and end != b"\0" and key >= end:
@@ -76,19 +78,21 @@ class WatchSession:
             )
             return
         after = request.start_revision - 1 if request.start_revision > 0 else header.revision
-        first = self._left_at(request.start_revision, key, end)
+        first = self._events_at_compact_revision(request.start_revision, key, end)
         watcher = self._hub.watch(key, end, after + 1 if first is not None else after)
         await self._queue.put(rpc_pb2.WatchResponse(header=header, watch_id=number, created=True))
-        task = tasks.create_task(self._watch(number, watcher, request, first or []))
+        task = tasks.create_task(self._run_watch(number, watcher, request, first or []))
         self._watches[number] = (watcher, task)
 
-    def _free_id(self) -> int:
+    def _next_free_watch_id(self) -> int:
         while self._next_id in self._watches:
             self._next_id += 1
         self._next_id += 1
         return self._next_id - 1
 
-    def _left_at(self, revision: int, key: bytes, end: bytes | None) -> list[Event] | None:
+    def _events_at_compact_revision(
+        self, revision: int, key: bytes, end: bytes | None
+    ) -> list[Event] | None:
         """Return the events of `revision` if it is the compact revision and they are known.
 
         etcd lets a watch start at the compact revision. Before 3.4.34 and 3.5.16 it left out the
@@ -97,9 +101,9 @@ class WatchSession:
         if not 0 < revision == self._hub.state.compact_revision:
             return None
         events = self._hub.state.events_of_compact_revision()
-        return events and [event for event in events if covers(key, end, event.kv.key)]
+        return events and [event for event in events if range_contains(key, end, event.kv.key)]
 
-    async def _watch(
+    async def _run_watch(
         self,
         number: int,
         watcher: Watcher,
@@ -108,9 +112,9 @@ class WatchSession:
     ) -> None:
         try:
             if first:
-                await self._send(number, WatchBatch(self._hub.state.revision, first), request)
+                await self._send_batch(number, WatchBatch(self._hub.state.revision, first), request)
             while True:
-                await self._send(number, await watcher.next(_PROGRESS_S), request)
+                await self._send_batch(number, await watcher.next_batch(_PROGRESS_S), request)
         except CompactedError as error:
             await self._queue.put(
                 rpc_pb2.WatchResponse(
@@ -127,7 +131,7 @@ class WatchSession:
             watcher.close()
             self._watches.pop(number, None)
 
-    async def _send(
+    async def _send_batch(
         self, number: int, batch: WatchBatch, request: rpc_pb2.WatchCreateRequest
     ) -> None:
         no_put = rpc_pb2.WatchCreateRequest.NOPUT in request.filters
@@ -139,7 +143,7 @@ class WatchSession:
         ]
         if not events and not (request.progress_notify and not batch.events):
             return
-        pieces = fragments(events) if request.fragment else [events]
+        pieces = split_into_fragments(events) if request.fragment else [events]
         for count, piece in enumerate(pieces, 1):
             await self._queue.put(
                 rpc_pb2.WatchResponse(
@@ -150,7 +154,7 @@ class WatchSession:
                 )
             )
 
-    async def _cancel(self, number: int) -> None:
+    async def _cancel_watch(self, number: int) -> None:
         found = self._watches.pop(number, None)
         if found is not None:
             found[1].cancel()
@@ -158,7 +162,7 @@ class WatchSession:
                 rpc_pb2.WatchResponse(header=self._header(None), watch_id=number, canceled=True)
             )
 
-    async def _progress(self) -> None:
+    async def _send_progress(self) -> None:
         """Report a revision up to which every watch of this stream has sent all events."""
         positions = [watcher.position for watcher, _ in self._watches.values()]
         revision = min([self._hub.state.revision, *positions])
@@ -167,7 +171,7 @@ class WatchSession:
         )
 
 
-def fragments(
+def split_into_fragments(
     events: Sequence[kv_pb2.Event], size_bytes: int = MAX_FRAGMENT_BYTES
 ) -> list[list[kv_pb2.Event]]:
     """Cut events into pieces, each of about `size_bytes` at most unless one event is larger."""

@@ -1,7 +1,7 @@
 """Changes of members from a replica's side: any member accepts them, the leader performs them.
 
 A leader that is to be removed first transfers leadership, and the new leader removes it; so no member
-leads a cluster to which it does not belong. A change during another one is refused (`Lost.BUSY`).
+leads a cluster to which it does not belong. A change during another one is refused (`NoResult.BUSY`).
 """
 
 from collections.abc import Callable
@@ -12,13 +12,13 @@ from typing import Final
 import msgspec
 
 from wherry.api.clock import Clock
-from wherry.store.members.join import place_of, told
+from wherry.store.members.join import find_joining_member, join_response
 from wherry.store.members.membership import (
     BAD_TRANSFEREE,
     NOT_LEADER,
     TRANSFER_TIMEOUT,
     Change,
-    Configuration,
+    MemberConfiguration,
     MemberError,
     MemberInfo,
     RemoveMember,
@@ -26,20 +26,22 @@ from wherry.store.members.membership import (
 )
 from wherry.store.mvcc.entry import Outcome
 from wherry.store.raft.core import MembersReply
-from wherry.store.raft.machine import Joined, Lost
+from wherry.store.raft.machine import JoinResult, NoResult
 from wherry.store.raft.node import RaftNode
 from wherry.store.rpc import messages
 
-MovedReply = Callable[[MemberError | Lost | None], None]
-Ask = Callable[[Callable[[int], messages.Between], Callable[[messages.Between | Lost], None]], None]
+MovedReply = Callable[[MemberError | NoResult | None], None]
+Ask = Callable[
+    [Callable[[int], messages.Between], Callable[[messages.Between | NoResult], None]], None
+]
 _LEAVE_S: Final = 5.0  # a leader that is to go has so long to be followed by another
 _MOVE_S: Final = 1.0
 
 
-class Members:
+class MembershipChanges:
     """Carries out membership changes and leader transfers on one replica of the store.
 
-    `ask` forwards a request to the leader. Call `step` a few times a second.
+    `ask` forwards a request to the leader. Call `continue_pending` a few times a second.
     """
 
     def __init__(self, node: RaftNode[Outcome], ask: Ask, clock: Clock, rng: Random) -> None:
@@ -47,63 +49,71 @@ class Members:
         self._ask = ask
         self._clock = clock
         self._rng = rng
-        self._leaving: list[_Leaving] = []
+        self._leaving: list[_PendingRemoval] = []
         self._moving: list[tuple[float, str, MovedReply]] = []
 
     @property
-    def waiting(self) -> bool:
-        """Whether a leader transfer or a member removal is pending, so `step` must be called."""
+    def has_pending_changes(self) -> bool:
+        """Whether a leader transfer or a member removal is pending, so `continue_pending` must be called."""
         return bool(self._leaving or self._moving)
 
-    def change(self, asked: Change, reply: MembersReply, *, passed_on: bool = False) -> None:
+    def request_change(
+        self, asked: Change, reply: MembersReply, *, passed_on: bool = False
+    ) -> None:
         """Apply a membership change if this member leads, otherwise forward it to the leader.
 
         `reply` gets the outcome. `passed_on` means that another replica forwarded the request.
         """
         if self._node.is_leader:
             if isinstance(asked, RemoveMember) and asked.id == self._node.member_id:
-                self._leave(asked, reply, passed_on=passed_on)
+                self._remove_after_leader_transfer(asked, reply, passed_on=passed_on)
             else:
                 self._node.change_members(asked, self._rng.getrandbits(63) | 1, reply)
         elif isinstance(asked, RemoveMember):  # perhaps of the leader, who goes meanwhile
-            self._pass_on(asked, self._persistent(asked, reply, self._deadline()))
+            self._forward_to_leader(
+                asked, self._retrying_reply(asked, reply, self._removal_deadline())
+            )
         else:
-            self._pass_on(asked, reply)
+            self._forward_to_leader(asked, reply)
 
-    def _pass_on(self, asked: Change, reply: MembersReply) -> None:
+    def _forward_to_leader(self, asked: Change, reply: MembersReply) -> None:
         self._ask(
             lambda number: messages.ChangeMembers(number, asked),
-            lambda answer: reply(_members(answer)),
+            lambda answer: reply(_parse_members_answer(answer)),
         )
 
-    def _deadline(self) -> float:
+    def _removal_deadline(self) -> float:
         return self._clock.monotonic() + _LEAVE_S
 
-    def _persistent(
+    def _retrying_reply(
         self, asked: RemoveMember, reply: MembersReply, deadline: float
     ) -> MembersReply:
         """Wrap `reply` so that a lost member removal, which is idempotent, is retried until `deadline`."""
 
-        def answered(got: tuple[MemberInfo, ...] | MemberError | Lost) -> None:
-            if isinstance(got, Lost) and self._clock.monotonic() < deadline:
-                self._leaving.append(_Leaving(asked, reply, deadline, passed_on=False))
+        def on_reply(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:
+            if isinstance(got, NoResult) and self._clock.monotonic() < deadline:
+                self._leaving.append(_PendingRemoval(asked, reply, deadline, passed_on=False))
             else:
                 reply(got)
 
-        return answered
+        return on_reply
 
-    def _leave(self, asked: RemoveMember, reply: MembersReply, *, passed_on: bool) -> None:
+    def _remove_after_leader_transfer(
+        self, asked: RemoveMember, reply: MembersReply, *, passed_on: bool
+    ) -> None:
         refused = self._node.check_change(asked, 0)
-        if isinstance(refused, MemberError | Lost):
+        if isinstance(refused, MemberError | NoResult):
             reply(refused)
             return
-        self._node.hand_over()
-        self._leaving.append(_Leaving(asked, reply, self._deadline(), passed_on=passed_on))
+        self._node.transfer_leadership()
+        self._leaving.append(
+            _PendingRemoval(asked, reply, self._removal_deadline(), passed_on=passed_on)
+        )
 
     def move_leader(self, member: int, reply: MovedReply) -> None:
         """Transfer leadership to a member; as in etcd, only the leader accepts this."""
         node = self._node
-        target = node.members.find(member)
+        target = node.members.find_by_id(member)
         if not node.is_leader:
             reply(NOT_LEADER)
         elif target is None or target.learner:
@@ -111,30 +121,30 @@ class Members:
         elif target.id == node.member_id:
             reply(None)
         else:
-            node.hand_over(target.key)
+            node.transfer_leadership(target.key)
             self._moving.append((self._clock.monotonic() + _MOVE_S, target.key, reply))
 
-    def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
+    def handle_join(self, name: str, peer: str, reply: Callable[[JoinResult | str], None]) -> None:
         """Answer a joining process with its member id and the member list, or with a refusal."""
-        member = place_of(self._node.configuration, name, peer)
+        member = find_joining_member(self._node.configuration, name, peer)
         if isinstance(member, str):
             reply(member)
             return
         if member.name:
-            reply(told(self._node.configuration, member))
+            reply(join_response(self._node.configuration, member))
             return
 
-        def named(got: tuple[MemberInfo, ...] | MemberError | Lost) -> None:
+        def on_name_committed(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:
             if isinstance(got, MemberError):
                 reply(got.message)
-            elif isinstance(got, Lost):
+            elif isinstance(got, NoResult):
                 reply(got.value)
             else:
-                reply(_welcome(self._node.configuration, got, name, peer))
+                reply(_join_reply(self._node.configuration, got, name, peer))
 
-        self.change(UpdateMember(member.id, peer, name), named)
+        self.request_change(UpdateMember(member.id, peer, name), on_name_committed)
 
-    def step(self) -> None:
+    def continue_pending(self) -> None:
         """Continue transfers and removals that wait for another leader."""
         now, node = self._clock.monotonic(), self._node
         moving, self._moving = self._moving, []
@@ -147,37 +157,37 @@ class Members:
                 self._moving.append((deadline, target, moved))
         leaving, self._leaving = self._leaving, []
         for one in leaving:
-            self._go_on(one, now)
+            self._continue_removal(one, now)
 
-    def _go_on(self, one: "_Leaving", now: float) -> None:
+    def _continue_removal(self, one: "_PendingRemoval", now: float) -> None:
         node, asked = self._node, one.asked
-        again = self._persistent(asked, one.reply, one.deadline)
+        again = self._retrying_reply(asked, one.reply, one.deadline)
         if asked.id in node.members.removed:
             one.reply(node.members.members)
         elif now > one.deadline:
-            one.reply(Lost.UNKNOWN)
+            one.reply(NoResult.UNKNOWN)
         elif node.is_leader and node.member_id == asked.id:
-            node.hand_over()
+            node.transfer_leadership()
             self._leaving.append(one)
         elif one.passed_on:
-            one.reply(Lost.NOT_LEADER)  # who passed it on asks the next leader
+            one.reply(NoResult.NOT_LEADER)  # who passed it on asks the next leader
         elif node.is_leader:
             node.change_members(asked, 0, again)
         else:
-            self._pass_on(asked, again)
+            self._forward_to_leader(asked, again)
 
 
-def _welcome(
-    known: Configuration, members: tuple[MemberInfo, ...], name: str, peer: str
-) -> Joined | str:
+def _join_reply(
+    known: MemberConfiguration, members: tuple[MemberInfo, ...], name: str, peer: str
+) -> JoinResult | str:
     """Return id and member list for a joining member whose name was just committed."""
     now = msgspec.structs.replace(known, members=members)
-    member = place_of(now, name, peer)
-    return member if isinstance(member, str) else told(now, member, first=True)
+    member = find_joining_member(now, name, peer)
+    return member if isinstance(member, str) else join_response(now, member, first=True)
 
 
 @dataclass(frozen=True, slots=True)
-class _Leaving:
+class _PendingRemoval:
     """A member removal that waits until a new leader is elected."""
 
     asked: RemoveMember
@@ -186,27 +196,29 @@ class _Leaving:
     passed_on: bool
 
 
-def _members(answer: messages.Between | Lost) -> tuple[MemberInfo, ...] | MemberError | Lost:
+def _parse_members_answer(
+    answer: messages.Between | NoResult,
+) -> tuple[MemberInfo, ...] | MemberError | NoResult:
     match answer:
         case messages.Members():
             return answer.members
         case messages.MembersRefused():
             return MemberError(answer.code, answer.message)
         case messages.Failed(_, messages.RETRY, why):
-            return Lost(why)
-        case Lost():
+            return NoResult(why)
+        case NoResult():
             return answer
         case _:
-            return Lost.UNKNOWN
+            return NoResult.UNKNOWN
 
 
 def members_answer(
-    number: int, got: tuple[MemberInfo, ...] | MemberError | Lost
+    number: int, got: tuple[MemberInfo, ...] | MemberError | NoResult
 ) -> messages.Members | messages.MembersRefused | messages.Failed:
     """Return the message that answers a change or a listing of the members."""
-    if got is Lost.UNKNOWN:  # not to be asked again blindly: it may be done
+    if got is NoResult.UNKNOWN:  # not to be asked again blindly: it may be done
         return messages.Failed(number, messages.INVALID, "etcdserver: request timed out")
-    if isinstance(got, Lost):
+    if isinstance(got, NoResult):
         return messages.Failed(number, messages.RETRY, got.value)
     if isinstance(got, MemberError):
         return messages.MembersRefused(number, got.code, got.message)

@@ -27,7 +27,7 @@ from wherry.store.members.membership import (
 )
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets, host_port
+from wherry.store.rpc.net import SocketNetwork, split_host_port
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 
 _TIMEOUT_S = 10.0
@@ -62,16 +62,16 @@ def list_members(
 ) -> None:
     """List the store's members with their ID, name, peer address and learner status."""
 
-    async def ask(client: StoreClient) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
+    async def fetch_members(client: StoreClient) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
         return await client.status(), await client.members(serializable=consistency == "s")
 
-    status, members = _run(socket, ask)
+    status, members = _run_with_client(socket, fetch_members)
     if write_out == "json":
-        click.echo(_json(status, members))
+        click.echo(_format_members_json(status, members))
     elif write_out == "table":
-        click.echo(table(members))
+        click.echo(format_member_table(members))
     else:
-        for row in rows(members):
+        for row in member_rows(members):
             click.echo(", ".join(row))
 
 
@@ -87,16 +87,16 @@ def add(
     write_out: WriteOut = "simple",
 ) -> None:
     """Add the member NAME to the store's cluster, and print the command that starts it."""
-    host_port(peer_addr)
+    split_host_port(peer_addr)
 
-    async def ask(client: StoreClient) -> AddMember:
+    async def build_add_member(client: StoreClient) -> AddMember:
         voters = [one for one in await client.members() if not one.learner]
         alone = len(voters) == 1  # the second one takes part in agreeing to itself
         return AddMember(name if learner or alone else "", peer_addr, learner)
 
-    status, members = _change(socket, _run(socket, ask))
+    status, members = _send_change(socket, _run_with_client(socket, build_add_member))
     if write_out == "json":
-        click.echo(_json(status, members))
+        click.echo(_format_members_json(status, members))
         return
     (new,) = (one for one in members if one.peer == peer_addr)
     click.echo(f"Member {new.id:16x} added to cluster {status.cluster:>16}\n")
@@ -111,13 +111,13 @@ def add(
 @member.command()
 def promote(*, number: _Id, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Promote the learner ID to a voting member; it must have nearly caught up with the leader."""
-    _say(socket, write_out, PromoteMember(number), "promoted in cluster")
+    _change_and_print(socket, write_out, PromoteMember(number), "promoted in cluster")
 
 
 @member.command()
 def remove(*, number: _Id, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Remove the member ID permanently; its data directory cannot be used again."""
-    _say(socket, write_out, RemoveMember(number), "removed from cluster")
+    _change_and_print(socket, write_out, RemoveMember(number), "removed from cluster")
 
 
 @member.command()
@@ -129,35 +129,37 @@ def update(
     write_out: WriteOut = "simple",
 ) -> None:
     """Change the peer address at which the other members reach the member ID."""
-    host_port(peer_addr)
-    _say(socket, write_out, UpdateMember(number, peer_addr), "updated in cluster")
+    split_host_port(peer_addr)
+    _change_and_print(socket, write_out, UpdateMember(number, peer_addr), "updated in cluster")
 
 
-def _say(socket: Path, write_out: str, change: Change, done: str) -> None:
-    status, members = _change(socket, change)
+def _change_and_print(socket: Path, write_out: str, change: Change, done: str) -> None:
+    status, members = _send_change(socket, change)
     if write_out == "json":
-        click.echo(_json(status, members))
+        click.echo(_format_members_json(status, members))
     else:
         number = 0 if isinstance(change, AddMember) else change.id
         click.echo(f"Member {number:16x} {done} {status.cluster:>16}")
 
 
-def _change(socket: Path, change: Change) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
-    async def ask(
+def _send_change(socket: Path, change: Change) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
+    async def request_change(
         client: StoreClient,
     ) -> tuple[messages.Member, tuple[MemberInfo, ...] | MemberError]:
         return await client.status(), await client.change_members(change)
 
-    status, got = _run(socket, ask)
+    status, got = _run_with_client(socket, request_change)
     if isinstance(got, MemberError):
         click.echo(f"Error: {got.message}", err=True)
         sys.exit(1)
     return status, got
 
 
-def _run(socket: Path, ask: Callable[[StoreClient], Coroutine[Any, Any, Any]]) -> Any:
+def _run_with_client(socket: Path, ask: Callable[[StoreClient], Coroutine[Any, Any, Any]]) -> Any:
     async def main() -> Any:
-        client = StoreClient([f"unix://{socket}"], Sockets(), SystemRandom(), timeout_s=_TIMEOUT_S)
+        client = StoreClient(
+            [f"unix://{socket}"], SocketNetwork(), SystemRandom(), timeout_s=_TIMEOUT_S
+        )
         try:
             return await ask(client)
         finally:
@@ -170,7 +172,7 @@ def _run(socket: Path, ask: Callable[[StoreClient], Coroutine[Any, Any, Any]]) -
         sys.exit(1)
 
 
-def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
+def member_rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
     """Return the rows of `etcdctl member list`, without the column of client addresses."""
     return [
         (
@@ -184,12 +186,12 @@ def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
     ]
 
 
-def table(members: tuple[MemberInfo, ...]) -> str:
+def format_member_table(members: tuple[MemberInfo, ...]) -> str:
     """Format the members as the table that `member list -w table` prints."""
-    return format_grid(("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER"), rows(members))
+    return format_grid(("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER"), member_rows(members))
 
 
-def _json(status: messages.Member, members: tuple[MemberInfo, ...]) -> str:
+def _format_members_json(status: messages.Member, members: tuple[MemberInfo, ...]) -> str:
     """Format the members as `etcdctl member list -w json` does, omitting empty fields."""
     shown = []
     for one in members:

@@ -20,8 +20,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from wherry.store.members.membership import Configuration, MemberInfo, encode
-from wherry.store.raft.machine import Joined
+from wherry.store.members.membership import MemberConfiguration, MemberInfo, encode
+from wherry.store.raft.machine import JoinResult
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.peer import Welcome, ask_to_join
 
@@ -29,7 +29,9 @@ log = logging.getLogger(__name__)
 _AGAIN_S: Final = (0.3, 0.7)
 
 
-def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo | str:
+def find_joining_member(
+    configuration: MemberConfiguration, name: str, peer: str
+) -> MemberInfo | str:
     """Return the member registered at the address `peer`, or why `name` may not join there."""
     member = next((one for one in configuration.members if one.peer == peer), None)
     if member is None:
@@ -42,16 +44,18 @@ def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo |
     return member
 
 
-def told(configuration: Configuration, member: MemberInfo, *, first: bool = False) -> Joined:
+def join_response(
+    configuration: MemberConfiguration, member: MemberInfo, *, first: bool = False
+) -> JoinResult:
     """Return the id and member list to send to a joining member.
 
     The id is withheld (0) from a voter that may have had it on a lost disk, unless `first` says
     that it is still unused.
     """
-    return Joined(member.id if member.learner or first else 0, encode(configuration))
+    return JoinResult(member.id if member.learner or first else 0, encode(configuration))
 
 
-async def join(
+async def request_admission(
     network: Network,
     endpoints: Sequence[str],
     name: str,

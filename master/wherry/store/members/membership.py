@@ -45,7 +45,7 @@ class MemberInfo(msgspec.Struct, frozen=True, array_like=True):
         return self.name or f"#{self.id:x}"
 
 
-class Configuration(msgspec.Struct, frozen=True, array_like=True):
+class MemberConfiguration(msgspec.Struct, frozen=True, array_like=True):
     """The membership of the Raft cluster, as it is stored in the log.
 
     Attributes:
@@ -69,15 +69,15 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         """Return the non-voting members (learners)."""
         return tuple(one for one in self.members if one.learner)
 
-    def find(self, number: int) -> MemberInfo | None:
+    def find_by_id(self, number: int) -> MemberInfo | None:
         """Return the member with the id `number`, or None."""
         return next((one for one in self.members if one.id == number), None)
 
-    def named(self, name: str) -> MemberInfo | None:
+    def find_by_name(self, name: str) -> MemberInfo | None:
         """Return the member called `name` (`#ID` for one that has not started), or None."""
         return next((one for one in self.members if one.key == name), None)
 
-    def replaceable(self, member: MemberInfo) -> bool:
+    def is_replaceable(self, member: MemberInfo) -> bool:
         """Whether `member` may get a new id after losing its disk: any but a plain learner."""
         return not member.learner or member.id in self.returning
 
@@ -171,7 +171,7 @@ REMOVED: Final = "the member has been permanently removed from the cluster"
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class ReplicationProgress:
     """Which members are up, and how far their logs match, as the leader knows it.
 
     Attributes:
@@ -192,19 +192,21 @@ class Progress:
         near = max(_IN_SYNC * self.last, self.last - _BEHIND)
         return number in self.active and number not in self.unsure and matched >= near
 
-    def catching_up(self, now: Configuration) -> tuple[str, ...]:
+    def members_catching_up(self, now: MemberConfiguration) -> tuple[str, ...]:
         """Return the members that are up but do not count as voters until they have caught up."""
         behind = {one.id for one in now.voters if one.id in self.unsure} | set(now.returning)
         return tuple(sorted(m.key for m in now.members if m.id in behind and m.id in self.active))
 
 
-def member_number(*parts: str) -> int:
+def derive_member_id(*parts: str) -> int:
     """Derive a non-zero 64-bit member id from `parts` by hashing, the same on every member."""
     digest = hashlib.sha256("\0".join(parts).encode()).digest()
     return int.from_bytes(digest[:8], "big") or 1
 
 
-def initial(cluster: str, names: Sequence[str], peers: Sequence[str] = ()) -> Configuration:
+def initial_configuration(
+    cluster: str, names: Sequence[str], peers: Sequence[str] = ()
+) -> MemberConfiguration:
     """Return the configuration that a new cluster starts with, from its flags.
 
     Ids follow from the cluster's identity (token and names) and the member's name, not from
@@ -212,13 +214,15 @@ def initial(cluster: str, names: Sequence[str], peers: Sequence[str] = ()) -> Co
     """
     addresses = peers or [""] * len(names)
     members = (
-        MemberInfo(member_number(cluster, name), name, peer)
+        MemberInfo(derive_member_id(cluster, name), name, peer)
         for name, peer in zip(names, addresses, strict=True)
     )
-    return Configuration(_sorted(members))
+    return MemberConfiguration(_sorted_by_id(members))
 
 
-def readdressed(before: Configuration, peers: Mapping[str, str]) -> Configuration:
+def with_peer_addresses(
+    before: MemberConfiguration, peers: Mapping[str, str]
+) -> MemberConfiguration:
     """Return the configuration with the peer addresses in `peers`, keyed by member name."""
     members = tuple(
         msgspec.structs.replace(one, peer=peers.get(one.name) or one.peer) for one in before.members
@@ -226,40 +230,42 @@ def readdressed(before: Configuration, peers: Mapping[str, str]) -> Configuratio
     return msgspec.structs.replace(before, members=members)
 
 
-def change(
-    before: Configuration, asked: Change, new_id: int, progress: Progress
-) -> Configuration | MemberError:
+def apply_change(
+    before: MemberConfiguration, asked: Change, new_id: int, progress: ReplicationProgress
+) -> MemberConfiguration | MemberError:
     """Apply a change to the configuration, or return the refusal. An added member gets `new_id`."""
     match asked:
         case AddMember():
-            return _add(before, asked, new_id, progress)
+            return _add_member(before, asked, new_id, progress)
         case PromoteMember(number):
-            return _promote(before, number, progress)
+            return _promote_member(before, number, progress)
         case RemoveMember(number):
-            return _remove(before, number, progress)
+            return _remove_member(before, number, progress)
         case UpdateMember():
-            return _update(before, asked)
+            return _update_member(before, asked)
         case ReplaceMember(number):
-            return _replace(before, number, new_id, progress)
+            return _replace_member(before, number, new_id, progress)
 
 
-def _add(
-    before: Configuration, asked: AddMember, new_id: int, progress: Progress
-) -> Configuration | MemberError:
+def _add_member(
+    before: MemberConfiguration, asked: AddMember, new_id: int, progress: ReplicationProgress
+) -> MemberConfiguration | MemberError:
     if any(one.peer == asked.peer for one in before.members):
         return PEER_EXISTS
     taken = {one.id for one in before.members} | set(before.removed)
-    if new_id in taken or (asked.name and before.named(asked.name) is not None):
+    if new_id in taken or (asked.name and before.find_by_name(asked.name) is not None):
         return ID_EXISTS
-    no_room = _no_room(before, asked)
+    no_room = _limit_or_quorum_error(before, asked)
     if no_room is not None:
         return no_room
     if any(one.id not in progress.active for one in before.voters):
         return UNHEALTHY
-    return _with(before, 0, MemberInfo(new_id, asked.name, asked.peer, asked.learner))
+    return _with_member_replaced(
+        before, 0, MemberInfo(new_id, asked.name, asked.peer, asked.learner)
+    )
 
 
-def _no_room(before: Configuration, asked: AddMember) -> MemberError | None:
+def _limit_or_quorum_error(before: MemberConfiguration, asked: AddMember) -> MemberError | None:
     """Return the error if a member limit or the quorum forbids adding `asked`, else None.
 
     A new voter is refused if the cluster would have no majority until that voter has started.
@@ -274,11 +280,13 @@ def _no_room(before: Configuration, asked: AddMember) -> MemberError | None:
         return NAMELESS
     started = sum(bool(one.name) for one in before.voters)
     alone = (started, count) == (1, 1)
-    return None if alone or started >= _majority(count + 1) else TOO_FEW_STARTED
+    return None if alone or started >= _quorum_size(count + 1) else TOO_FEW_STARTED
 
 
-def _promote(before: Configuration, number: int, progress: Progress) -> Configuration | MemberError:
-    member = before.find(number)
+def _promote_member(
+    before: MemberConfiguration, number: int, progress: ReplicationProgress
+) -> MemberConfiguration | MemberError:
+    member = before.find_by_id(number)
     if member is None:
         return NOT_FOUND
     if not member.learner:
@@ -287,27 +295,31 @@ def _promote(before: Configuration, number: int, progress: Progress) -> Configur
         return NOT_IN_SYNC
     if len(before.voters) >= MAX_VOTERS:
         return TOO_MANY_VOTERS
-    if _active(before.voters, progress) + 1 < _majority(len(before.voters) + 1):
+    if _count_active(before.voters, progress) + 1 < _quorum_size(len(before.voters) + 1):
         return UNHEALTHY
     promoted = msgspec.structs.replace(member, learner=False)
-    return _with(before, number, promoted)
+    return _with_member_replaced(before, number, promoted)
 
 
-def _remove(before: Configuration, number: int, progress: Progress) -> Configuration | MemberError:
-    member = before.find(number)
+def _remove_member(
+    before: MemberConfiguration, number: int, progress: ReplicationProgress
+) -> MemberConfiguration | MemberError:
+    member = before.find_by_id(number)
     if member is None:
         return NOT_FOUND
     if not member.learner:
         rest = [one for one in before.voters if one.id != number]
-        if not rest or sum(bool(one.name) for one in rest) < _majority(len(rest)):
+        if not rest or sum(bool(one.name) for one in rest) < _quorum_size(len(rest)):
             return TOO_FEW_STARTED
-        if _active(rest, progress) < _majority(len(rest)):
+        if _count_active(rest, progress) < _quorum_size(len(rest)):
             return UNHEALTHY
-    return _with(before, number)
+    return _with_member_replaced(before, number)
 
 
-def _update(before: Configuration, asked: UpdateMember) -> Configuration | MemberError:
-    member = before.find(asked.id)
+def _update_member(
+    before: MemberConfiguration, asked: UpdateMember
+) -> MemberConfiguration | MemberError:
+    member = before.find_by_id(asked.id)
     if member is None:
         return NOT_FOUND
     others = [one for one in before.members if one.id != asked.id]
@@ -318,60 +330,62 @@ def _update(before: Configuration, asked: UpdateMember) -> Configuration | Membe
     if asked.name and member.name:
         return STARTED  # so one disk at most is told that the id is its own
     updated = msgspec.structs.replace(member, peer=asked.peer, name=member.name or asked.name)
-    return _with(before, asked.id, updated)
+    return _with_member_replaced(before, asked.id, updated)
 
 
-def _replace(
-    before: Configuration, number: int, new_id: int, progress: Progress
-) -> Configuration | MemberError:
+def _replace_member(
+    before: MemberConfiguration, number: int, new_id: int, progress: ReplicationProgress
+) -> MemberConfiguration | MemberError:
     """Replace the member `number`, which lost its disk, by a learner with the id `new_id`.
 
     This is a single change that removes only one voter. It is refused if the remaining voters have
     no active majority.
     """
-    member = before.find(number)
+    member = before.find_by_id(number)
     if member is None:
         return NOT_FOUND
     rest = [one for one in before.voters if one.id != number]
-    if not rest or _active(rest, progress) < _majority(len(rest)):
+    if not rest or _count_active(rest, progress) < _quorum_size(len(rest)):
         return UNHEALTHY
     learner = MemberInfo(new_id, member.name, member.peer, learner=True)
-    after = _with(before, number, learner)
+    after = _with_member_replaced(before, number, learner)
     return msgspec.structs.replace(after, returning=(*after.returning, new_id))
 
 
-def _with(before: Configuration, number: int, *instead: MemberInfo) -> Configuration:
+def _with_member_replaced(
+    before: MemberConfiguration, number: int, *instead: MemberInfo
+) -> MemberConfiguration:
     """Return the configuration with the member `number` replaced by the members `instead`."""
     kept = [one for one in before.members if one.id != number]
-    members = _sorted((*kept, *instead))
+    members = _sorted_by_id((*kept, *instead))
     gone = {one.id for one in before.members} - {one.id for one in members}
     learners = {one.id for one in members if one.learner}
     returning = tuple(one for one in before.returning if one in learners)
-    return Configuration(members, (*before.removed, *sorted(gone)), returning)
+    return MemberConfiguration(members, (*before.removed, *sorted(gone)), returning)
 
 
-def _sorted(members: Iterable[MemberInfo]) -> tuple[MemberInfo, ...]:
+def _sorted_by_id(members: Iterable[MemberInfo]) -> tuple[MemberInfo, ...]:
     return tuple(sorted(members, key=lambda one: one.id))
 
 
-def _majority(count: int) -> int:
+def _quorum_size(count: int) -> int:
     return count // 2 + 1
 
 
-def _active(voters: Sequence[MemberInfo], progress: Progress) -> int:
+def _count_active(voters: Sequence[MemberInfo], progress: ReplicationProgress) -> int:
     return sum(one.id in progress.active for one in voters)
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
+_decode_configuration = msgspec.msgpack.Decoder(MemberConfiguration).decode
 
 
-def encode(configuration: Configuration) -> bytes:
+def encode(configuration: MemberConfiguration) -> bytes:
     """Encode a membership configuration as msgpack."""
     return _encoder.encode(configuration)
 
 
-def decode(data: bytes) -> Configuration:
+def decode(data: bytes) -> MemberConfiguration:
     """Decode a configuration; raises `msgspec.MsgspecError` for other bytes."""
     return _decode_configuration(data)
 

@@ -5,7 +5,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True, slots=True)
-class Compaction:
+class CompactionPolicy:
     """When the leader compacts: every `interval_s` or `burst` revisions, keeping `retain`.
 
     It also compacts when the state has grown by a quarter, and at least `burst_bytes`, since the
@@ -45,7 +45,7 @@ class Compactable(Protocol):
 class Compactor:
     """Decides when to compact one state; times are monotonic seconds."""
 
-    def __init__(self, policy: Compaction, now: float) -> None:
+    def __init__(self, policy: CompactionPolicy, now: float) -> None:
         self._policy = policy
         self._last = now
         self._measured_at = 0  # the last compaction of which all is freed ...
@@ -55,7 +55,7 @@ class Compactor:
         """Restart the compaction interval at `now`; called while another member leads."""
         self._last = now
 
-    def due(self, state: Compactable, now: float) -> int | None:
+    def due_revision(self, state: Compactable, now: float) -> int | None:
         """Return the revision to compact to, or None if no compaction is due."""
         if state.swept and self._measured_at != state.compact_revision:
             self._measured_at, self._size = state.compact_revision, state.size_bytes

@@ -2,7 +2,7 @@
 
 A command is complete: it contains times, random numbers and generated ids, so that applying the
 same bytes to the same state gives the same state on every replica. Every
-command of a client carries an `Origin`; the state machine applies each (session, seq) once
+command of a client carries an `CommandOrigin`; the state machine applies each (session, seq) once
 and answers a retry from memory.
 
 The structs are arrays on the wire, told apart by their first element. A new kind of command
@@ -22,18 +22,18 @@ from wherry.api.errors import TooLargeError, UnavailableError, WherryError
 from wherry.store.kv import (
     CompactedError,
     Compare,
+    CompareTarget,
     DeleteRange,
     FutureRevisionError,
     KeyNotFoundError,
     LeaseNotFoundError,
-    Nested,
     NestedResult,
+    NestedTxn,
     NoSpaceError,
     Op,
     OpResult,
     Put,
     Range,
-    Target,
     TxnResult,
 )
 from wherry.store.mvcc.operation import (
@@ -67,7 +67,7 @@ NO_KEY = "etcdserver: key is not provided"
 Interval = tuple[bytes, bytes | None]
 
 
-class Origin(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class CommandOrigin(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Identifies a client's command, so that a retry is applied only once.
 
     `seq` is the command's number in the client's `session`, and `oldest` the lowest number whose
@@ -79,13 +79,13 @@ class Origin(msgspec.Struct, frozen=True, array_like=True, gc=False):
     oldest: int = 0
 
 
-NOBODY = Origin()
+NOBODY = CommandOrigin()
 
 
 class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
     """The log command of a transaction: if all `checks` hold run `success`, else `failure`."""
 
-    origin: Origin
+    origin: CommandOrigin
     checks: tuple[Check, ...]
     success: tuple[EntryOp, ...]
     failure: tuple[EntryOp, ...] = ()
@@ -94,14 +94,14 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
 class Transact(msgspec.Struct, frozen=True, array_like=True, tag="txn2"):
     """A transaction like `Txn` that can also compare ranges of keys."""
 
-    origin: Origin
+    origin: CommandOrigin
     body: TxnOp
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
     """The log command that creates a lease; with `lease` 0 the state machine chooses the id."""
 
-    origin: Origin
+    origin: CommandOrigin
     ttl_s: int
     lease: int = 0
 
@@ -109,7 +109,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
 class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
     """The log command that ends a lease and deletes its keys."""
 
-    origin: Origin
+    origin: CommandOrigin
     lease: int
 
 
@@ -122,14 +122,14 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, tag="expire"):
 class Compact(msgspec.Struct, frozen=True, array_like=True, tag="compact"):
     """The log command that discards the revisions before `revision`."""
 
-    origin: Origin
+    origin: CommandOrigin
     revision: int
 
 
 class Alarm(msgspec.Struct, frozen=True, array_like=True, tag="alarm"):
     """The log command that raises or clears a member's alarm, such as NOSPACE."""
 
-    origin: Origin
+    origin: CommandOrigin
     member: int
     kind: int
     active: bool
@@ -225,7 +225,7 @@ def decode_outcome(data: bytes) -> Outcome:
     return _outcome_decoder.decode(data)
 
 
-def _entry_op(op: Op) -> EntryOp:
+def _to_entry_op(op: Op) -> EntryOp:
     match op:
         case Put():
             if op.ignore_value or op.ignore_lease:
@@ -239,20 +239,20 @@ def _entry_op(op: Op) -> EntryOp:
             return DeleteOp(op.key, op.end)
         case Range():
             return RangeOp(op.key, op.end, op.limit, op.revision, op.keys_only, op.count_only)
-        case Nested():
+        case NestedTxn():
             return _txn_op(op.compares, op.success, op.failure)
 
 
 def _txn_op(compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]) -> TxnOp:
     return TxnOp(
         tuple(RangeCheck(c.key, c.end, c.target, c.op, c.operand) for c in compares),
-        tuple(_entry_op(op) for op in success),
-        tuple(_entry_op(op) for op in failure),
+        tuple(_to_entry_op(op) for op in success),
+        tuple(_to_entry_op(op) for op in failure),
     )
 
 
-def transaction(
-    origin: Origin, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
+def transaction_command(
+    origin: CommandOrigin, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
 ) -> Txn | Transact:
     """Return the command for `Store.txn`.
 
@@ -267,14 +267,14 @@ def transaction(
         txn = Txn(
             origin,
             tuple(Check(c.key, c.target, c.op, c.operand) for c in compares),
-            tuple(_entry_op(op) for op in success),
-            tuple(_entry_op(op) for op in failure),
+            tuple(_to_entry_op(op) for op in success),
+            tuple(_to_entry_op(op) for op in failure),
         )
-    validate(txn)
+    validate_command(txn)
     return txn
 
 
-def validate(command: Command) -> None:
+def validate_command(command: Command) -> None:
     """Refuse an invalid command before it is proposed, so that no state machine sees it.
 
     Raises:
@@ -324,7 +324,7 @@ _REFUSALS: Final[Mapping[str, Callable[[int], Exception]]] = {
 }
 
 
-def refusal(refused: Refused) -> Exception:
+def refusal_error(refused: Refused) -> Exception:
     """Return the exception that a `Store` raises for a refusal."""
     make = _REFUSALS.get(refused.code)
     if make is None:
@@ -332,7 +332,7 @@ def refusal(refused: Refused) -> Exception:
     return make(refused.detail)
 
 
-def covers(key: bytes, end: bytes | None, candidate: bytes) -> bool:
+def range_contains(key: bytes, end: bytes | None, candidate: bytes) -> bool:
     """Tell whether `candidate` is in [key, end), or equals `key` if `end` is None.
 
     An `end` of one zero byte means that the range has no upper bound.
@@ -349,7 +349,7 @@ def _check_operands(checks: Sequence[Check | RangeCheck]) -> None:
             raise ValueError(NO_KEY)
         if check.op not in ("=", "!=", "<", ">"):
             raise ValueError(f"etcdserver: unknown comparison {check.op!r}")
-        if isinstance(check.operand, bytes) != (check.target is Target.VALUE):
+        if isinstance(check.operand, bytes) != (check.target is CompareTarget.VALUE):
             raise ValueError("etcdserver: the comparison's operand does not fit its target")
 
 
@@ -371,7 +371,7 @@ def _check_branch(branch: Sequence[EntryOp]) -> tuple[set[bytes], list[Interval]
             _check_nested(op, puts, deletes)
     for op in branch:
         if isinstance(op, PutOp | UpdateOp):
-            _add(op.key, puts, deletes)
+            _add_unique_put(op.key, puts, deletes)
     return puts, deletes
 
 
@@ -384,13 +384,13 @@ def _check_nested(op: TxnOp, puts: set[bytes], deletes: list[Interval]) -> None:
         branch_puts, branch_deletes = _check_branch(branch)
         level = set(before)
         for key in branch_puts:
-            _add(key, level, deletes)
+            _add_unique_put(key, level, deletes)
         puts |= level
         deleted += branch_deletes
     deletes += deleted
 
 
-def _add(key: bytes, puts: set[bytes], deletes: Sequence[Interval]) -> None:
-    if key in puts or any(covers(first, end, key) for first, end in deletes):
+def _add_unique_put(key: bytes, puts: set[bytes], deletes: Sequence[Interval]) -> None:
+    if key in puts or any(range_contains(first, end, key) for first, end in deletes):
         raise ValueError(DUPLICATE)
     puts.add(key)

@@ -24,12 +24,12 @@ from wherry.store.kv import (
     Range,
     RangeResult,
 )
-from wherry.store.mvcc.entry import covers
+from wherry.store.mvcc.entry import range_contains
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.mvcc.snapshot import Revision
 
 
-class History:
+class KeyHistory:
     """The versions of one key since compaction, oldest first; None is a deletion."""
 
     __slots__ = ("revisions", "versions")
@@ -38,13 +38,13 @@ class History:
         self.revisions: list[int] = []
         self.versions: list[KeyValue | None] = []
 
-    def at(self, revision: int) -> KeyValue | None:
+    def version_at(self, revision: int) -> KeyValue | None:
         """Return the key's version at `revision`, or None if it did not exist then."""
         index = bisect_right(self.revisions, revision)
         return self.versions[index - 1] if index else None
 
 
-class Lease:
+class GrantedLease:
     """A granted lease with its keys; `serial` distinguishes successive grants of one id."""
 
     __slots__ = ("keys", "serial", "ttl_s")
@@ -62,8 +62,8 @@ class Keyspace:
         self.pins = 0  # readers of snapshots; nothing is freed while there are any
         self.revision = 1
         self.compact_revision = 0
-        self.leases: dict[int, Lease] = {}
-        self._histories: dict[bytes, History] = {}
+        self.leases: dict[int, GrantedLease] = {}
+        self._histories: dict[bytes, KeyHistory] = {}
         self._keys: SortedList[bytes] = SortedList()
         self._live: SortedList[bytes] = SortedList()
         self._log: list[tuple[Event, ...]] = []  # events of revision `_swept + 1 + i`
@@ -81,7 +81,7 @@ class Keyspace:
         revision = self.revision + 1
         history = self._histories.get(key)
         if history is None:
-            history = self._histories[key] = History()
+            history = self._histories[key] = KeyHistory()
             self._keys.add(key)
             prev = None
         else:
@@ -124,7 +124,7 @@ class Keyspace:
 
     # ---- compaction
 
-    def sweep(self, limit: int = 256) -> bool:
+    def sweep_compacted(self, limit: int = 256) -> bool:
         """Free up to `limit` compacted revisions; return whether there is more to free now."""
         if self.pins:
             return False
@@ -133,7 +133,7 @@ class Keyspace:
             return False
         for events in self._log[:count]:
             for event in events:
-                self._prune(event.kv.key)
+                self._prune_history(event.kv.key)
         self._last_swept = self._log[count - 1]
         del self._log[:count]
         self._swept += count
@@ -144,7 +144,7 @@ class Keyspace:
         """Whether the memory of all compacted revisions is freed."""
         return self._swept >= self.compact_revision
 
-    def _prune(self, key: bytes) -> None:
+    def _prune_history(self, key: bytes) -> None:
         history = self._histories.get(key)
         if history is None:
             return
@@ -152,7 +152,7 @@ class Keyspace:
         if keep >= 0 and history.versions[keep] is None:
             keep += 1
         if keep > 0:
-            self._size -= sum(_size(kv) for kv in history.versions[:keep])
+            self._size -= sum(_key_value_size(kv) for kv in history.versions[:keep])
             del history.revisions[:keep]
             del history.versions[:keep]
         if not history.versions:
@@ -161,13 +161,13 @@ class Keyspace:
 
     # ---- reading
 
-    def current(self, key: bytes) -> KeyValue | None:
+    def current_version(self, key: bytes) -> KeyValue | None:
         """Return the current version of `key`, or None if it does not exist."""
         history = self._histories.get(key)
         return history.versions[-1] if history else None
 
     @property
-    def live_count(self) -> int:
+    def live_key_count(self) -> int:
         """Return the number of keys that exist now."""
         return len(self._live)
 
@@ -176,10 +176,10 @@ class Keyspace:
         """Return the size of keys and values, with the versions that are kept."""
         return self._size
 
-    def peek(self, key: bytes, revision: int) -> KeyValue | None:
+    def peek_version(self, key: bytes, revision: int) -> KeyValue | None:
         """Return the version of `key` at `revision`, or None; no check for compaction is made."""
         history = self._histories.get(key)
-        return history.at(revision) if history else None
+        return history.version_at(revision) if history else None
 
     def all_keys(self) -> list[bytes]:
         """Every key that has a history, sorted."""
@@ -187,12 +187,12 @@ class Keyspace:
 
     def _live_keys(self, key: bytes, end: bytes | None) -> list[bytes]:
         if end is None:
-            return [key] if self.current(key) is not None else []
-        first, last = self._bounds(self._live, key, end)
+            return [key] if self.current_version(key) is not None else []
+        first, last = self._index_bounds(self._live, key, end)
         return list(self._live.islice(first, last))
 
     @staticmethod
-    def _bounds(keys: "SortedList[bytes]", key: bytes, end: bytes) -> tuple[int, int]:
+    def _index_bounds(keys: "SortedList[bytes]", key: bytes, end: bytes) -> tuple[int, int]:
         first = keys.bisect_left(key)
         return first, len(keys) if end == b"\0" else max(first, keys.bisect_left(end))
 
@@ -213,10 +213,10 @@ class Keyspace:
         revision = request.revision or current
         versions: Iterable[KeyValue | None]
         if request.end is None:
-            one = self.peek(request.key, revision)
+            one = self.peek_version(request.key, revision)
             versions, count = (one,), int(one is not None)
         elif revision == current:
-            first, last = self._bounds(self._live, request.key, request.end)
+            first, last = self._index_bounds(self._live, request.key, request.end)
             histories, count = self._histories, last - first
             versions = (histories[key].versions[-1] for key in self._live.islice(first, last))
         else:
@@ -234,9 +234,9 @@ class Keyspace:
         return RangeResult(current, found, count, more=count > len(found))
 
     def _versions_at(self, key: bytes, end: bytes, revision: int) -> Iterator[KeyValue | None]:
-        first, last = self._bounds(self._keys, key, end)
+        first, last = self._index_bounds(self._keys, key, end)
         histories = self._histories
-        return (histories[each].at(revision) for each in self._keys.islice(first, last))
+        return (histories[each].version_at(revision) for each in self._keys.islice(first, last))
 
     def _count_at(self, key: bytes, end: bytes, revision: int) -> int:
         """Count the keys in [key, end) at an old `revision`.
@@ -244,17 +244,17 @@ class Keyspace:
         It walks the keys or undoes the later changes, whichever are fewer. Each page of a list
         counts all remaining keys, so always walking them would make a list quadratic.
         """
-        first, last = self._bounds(self._live, key, end)
+        first, last = self._index_bounds(self._live, key, end)
         count = last - first
         if self.revision - revision > count:
             return sum(kv is not None for kv in self._versions_at(key, end, revision))
-        for events in chain(self.kept_events(revision, self.revision), (self._pending,)):
+        for events in chain(self.retained_events(revision, self.revision), (self._pending,)):
             for event in events:
-                if (event.deleted or event.prev is None) and covers(key, end, event.kv.key):
+                if (event.deleted or event.prev is None) and range_contains(key, end, event.kv.key):
                     count += 1 if event.deleted else -1
         return count
 
-    def events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
+    def events_between(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
         """Return the events of each revision in (after, upto], one tuple a revision.
 
         Raises:
@@ -262,7 +262,7 @@ class Keyspace:
         """
         if after < self.compact_revision:
             raise CompactedError(self.compact_revision)
-        return self.kept_events(after, upto)
+        return self.retained_events(after, upto)
 
     def events_of_compact_revision(self) -> list[Event] | None:
         """Return that revision's events, without previous versions; None if a snapshot lacked them."""
@@ -275,7 +275,7 @@ class Keyspace:
             return None
         return [Event(event.kv, None, deleted=event.deleted) for event in events]
 
-    def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
+    def retained_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
         """Yield the events of each revision in (after, upto], even if compacted but not freed."""
         for revision in range(max(after, 1) + 1, min(upto, self.revision) + 1):
             yield self._log[revision - self._swept - 1]
@@ -285,10 +285,10 @@ class Keyspace:
     def replay(self, kvs: Sequence[KeyValue], revisions: Sequence[Revision]) -> None:
         """Load a snapshot's chunk: keys as of the compact revision, or the events after it."""
         for kv in kvs:
-            history = self._histories[kv.key] = History()
+            history = self._histories[kv.key] = KeyHistory()
             history.revisions.append(kv.mod_revision)
             history.versions.append(kv)
-            self._size += _size(kv)
+            self._size += _key_value_size(kv)
         for events in revisions:
             self._log.append(tuple(self._replay_event(gone, kv) for gone, kv in events))
             self.revision += 1
@@ -296,11 +296,11 @@ class Keyspace:
     def _replay_event(self, deleted: bool, kv: KeyValue) -> Event:  # noqa: FBT001
         history = self._histories.get(kv.key)
         if history is None:
-            history = self._histories[kv.key] = History()
+            history = self._histories[kv.key] = KeyHistory()
         prev = history.versions[-1] if history.versions else None
         history.revisions.append(kv.mod_revision)
         history.versions.append(None if deleted else kv)
-        self._size += 0 if deleted else _size(kv)
+        self._size += 0 if deleted else _key_value_size(kv)
         return Event(kv, prev, deleted=deleted)
 
     def _end_replay(self) -> list[KeyValue]:
@@ -312,5 +312,5 @@ class Keyspace:
         return live
 
 
-def _size(kv: KeyValue | None) -> int:
+def _key_value_size(kv: KeyValue | None) -> int:
     return len(kv.key) + len(kv.value) if kv is not None else 0

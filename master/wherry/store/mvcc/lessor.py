@@ -9,7 +9,7 @@ that a lease which was granted again meanwhile survives.
 import heapq
 from collections.abc import Mapping
 
-from wherry.store.mvcc.keyspace import Lease
+from wherry.store.mvcc.keyspace import GrantedLease
 
 
 class Lessor:
@@ -20,7 +20,7 @@ class Lessor:
         self._deadlines: dict[int, tuple[float, int]] = {}  # lease -> (deadline, serial)
         self._queue: list[tuple[float, int, int]] = []  # (deadline, lease, serial), some outdated
 
-    def sync(self, leases: Mapping[int, Lease], epoch: int, now: float) -> None:
+    def sync(self, leases: Mapping[int, GrantedLease], epoch: int, now: float) -> None:
         """Update the deadlines to match `leases`; a new lease gets its full TTL from `now`.
 
         `epoch` changes whenever `leases` does.
@@ -34,13 +34,13 @@ class Lessor:
         for lease, one in leases.items():
             known = self._deadlines.get(lease)
             if known is None or known[1] != one.serial:
-                self._set(lease, one.serial, now + one.ttl_s)
+                self._set_deadline(lease, one.serial, now + one.ttl_s)
 
-    def renew(self, lease: int, one: Lease, now: float) -> None:
+    def renew(self, lease: int, one: GrantedLease, now: float) -> None:
         """Give a lease its full TTL again."""
-        self._set(lease, one.serial, now + one.ttl_s)
+        self._set_deadline(lease, one.serial, now + one.ttl_s)
 
-    def _set(self, lease: int, serial: int, deadline: float) -> None:
+    def _set_deadline(self, lease: int, serial: int, deadline: float) -> None:
         self._deadlines[lease] = (deadline, serial)
         heapq.heappush(self._queue, (deadline, lease, serial))
         if len(self._queue) > 64 + 4 * len(self._deadlines):
@@ -61,7 +61,7 @@ class Lessor:
             heapq.heappop(self._queue)
         return None
 
-    def expired(self, now: float) -> list[tuple[int, int]]:
+    def expired_leases(self, now: float) -> list[tuple[int, int]]:
         """Return (lease, serial) of every expired lease; each call repeats those not yet revoked."""
         over: list[tuple[float, int, int]] = []
         while (deadline := self.next_deadline()) is not None and deadline <= now:

@@ -7,7 +7,7 @@ not know it refuses to read, instead of doing something else.
 
 import msgspec
 
-from wherry.store.kv import DeleteResult, PutResult, RangeResult, Target
+from wherry.store.kv import CompareTarget, DeleteResult, PutResult, RangeResult
 
 
 class PutOp(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
@@ -48,7 +48,7 @@ class Check(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A transaction's comparison of one key's `target` field with `operand`, in log form."""
 
     key: bytes
-    target: Target
+    target: CompareTarget
     op: str
     operand: int | bytes
 
@@ -58,7 +58,7 @@ class RangeCheck(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     key: bytes
     end: bytes | None
-    target: Target
+    target: CompareTarget
     op: str
     operand: int | bytes
 

@@ -16,7 +16,7 @@ from wherry.store.kv import Event, KeyValue
 FORMAT = 1
 
 
-class Header(msgspec.Struct, array_like=True):
+class MvccSnapshotHeader(msgspec.Struct, array_like=True):
     """First chunk of a snapshot: everything but keys and events."""
 
     format: int
@@ -30,14 +30,14 @@ class Header(msgspec.Struct, array_like=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_header = msgspec.msgpack.Decoder(Header).decode
+_decode_header = msgspec.msgpack.Decoder(MvccSnapshotHeader).decode
 Revision = list[tuple[bool, KeyValue]]  # its events in order: deleted?, key value
 # A chunk is (key values as of compaction, then events by revision): one of the two is empty.
 _Chunk = tuple[list[KeyValue], list[Revision]]
 _decode_chunk = msgspec.msgpack.Decoder(_Chunk).decode
 
 
-class State(Protocol):
+class SnapshotSource(Protocol):
     """The interface that snapshots need of a state machine; `MvccState` implements it."""
 
     pins: int
@@ -53,7 +53,7 @@ class State(Protocol):
         """Return the oldest revision that may be read."""
         ...
 
-    def header(self) -> Header:
+    def header(self) -> MvccSnapshotHeader:
         """Return the snapshot's header: all of the state except keys and events."""
         ...
 
@@ -61,19 +61,19 @@ class State(Protocol):
         """Return every key that has a history, sorted."""
         ...
 
-    def peek(self, key: bytes, revision: int) -> KeyValue | None:
+    def peek_version(self, key: bytes, revision: int) -> KeyValue | None:
         """Return the version of a key at a revision."""
         ...
 
-    def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
+    def retained_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
         """Return the events of each revision in (after, upto]."""
         ...
 
 
-class Replayable(State, Protocol):
+class Replayable(SnapshotSource, Protocol):
     """A state that can be rebuilt from a snapshot, and then replace another state."""
 
-    def begin_replay(self, header: Header) -> None:
+    def begin_replay(self, header: MvccSnapshotHeader) -> None:
         """Begin a restore with the snapshot's header: all of the state except keys and events."""
         ...
 
@@ -85,22 +85,22 @@ class Replayable(State, Protocol):
         """Build the indices from the replayed keys."""
         ...
 
-    def adopt(self, other: Any) -> None:
+    def replace_with(self, other: Any) -> None:
         """Replace this state's content with that of the restored state `other`."""
         ...
 
 
-class ReplacedError(UnavailableError):
+class StateReplacedError(UnavailableError):
     """The state was replaced while a snapshot of it was read; the reader must begin again."""
 
 
-class Snapshot:
+class MvccSnapshot:
     """A view of the state at one revision, readable while the state moves on.
 
     Use as a context manager: the state keeps what the view needs until it is left.
     """
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: SnapshotSource) -> None:
         self._state = state
         self._replaced = state.replaced
         self.revision = state.revision
@@ -108,7 +108,7 @@ class Snapshot:
         self._keys: list[bytes] = state.all_keys()
         self._header = _encode(state.header())
 
-    def __enter__(self) -> "Snapshot":
+    def __enter__(self) -> "MvccSnapshot":
         self._state.pins += 1
         return self
 
@@ -119,12 +119,12 @@ class Snapshot:
         """Yield the snapshot in pieces of about `size_bytes`; the first is the header.
 
         Raises:
-            ReplacedError: a snapshot of another member was installed meanwhile.
+            StateReplacedError: a snapshot of another member was installed meanwhile.
         """
         for chunk in self._chunks(size_bytes):
             yield chunk
             if self._state.replaced != self._replaced:
-                raise ReplacedError("the state was replaced while it was being read")
+                raise StateReplacedError("the state was replaced while it was being read")
 
     def _chunks(self, size_bytes: int) -> Iterator[bytes]:
         yield self._header
@@ -134,7 +134,7 @@ class Snapshot:
     def _event_chunks(self, size_bytes: int) -> Iterator[bytes]:
         revisions: list[Revision] = []
         size = 0
-        for events in self._state.kept_events(self._compacted, self.revision):
+        for events in self._state.retained_events(self._compacted, self.revision):
             revisions.append([(event.deleted, event.kv) for event in events])
             size += sum(len(e.kv.key) + len(e.kv.value) + 64 for e in events)
             if size >= size_bytes:
@@ -145,13 +145,13 @@ class Snapshot:
 
 
 def _key_chunks(
-    state: State, keys: Sequence[bytes], revision: int, size_bytes: int
+    state: SnapshotSource, keys: Sequence[bytes], revision: int, size_bytes: int
 ) -> Iterator[bytes]:
     """Yield the keys' versions at a revision, in chunks."""
     kvs: list[KeyValue] = []
     size = 0
     for key in keys:
-        kv = state.peek(key, revision)
+        kv = state.peek_version(key, revision)
         if kv is not None:
             kvs.append(kv)
             size += len(key) + len(kv.value) + 64
@@ -162,8 +162,8 @@ def _key_chunks(
         yield _encode((kvs, []))
 
 
-def refounded(
-    state: State, *, next_session: int, bump: int, size_bytes: int = 1 << 18
+def new_cluster_snapshot_chunks(
+    state: SnapshotSource, *, next_session: int, bump: int, size_bytes: int = 1 << 18
 ) -> Iterator[bytes]:
     """Yield the chunks of a snapshot from which a new cluster continues `state`.
 
@@ -178,14 +178,14 @@ def refounded(
         yield from _key_chunks(state, state.all_keys(), state.revision, size_bytes)
         return
     yield _encode(header)
-    chunks = Snapshot(state).chunks(size_bytes)
+    chunks = MvccSnapshot(state).chunks(size_bytes)
     next(chunks)
     yield from chunks
 
 
 def header_chunk(revision: int, leases: list[tuple[int, int, int]]) -> bytes:
     """Return the first chunk of a snapshot without history; `key_chunk` gives the others."""
-    return _encode(Header(FORMAT, 0, revision, revision, 1, leases, []))
+    return _encode(MvccSnapshotHeader(FORMAT, 0, revision, revision, 1, leases, []))
 
 
 def key_chunk(kvs: Sequence[KeyValue]) -> bytes:
@@ -199,7 +199,7 @@ class Restorer:
     def __init__(self, target: Replayable, empty: Replayable) -> None:
         self._target = target
         self._state = empty
-        self._header: Header | None = None
+        self._header: MvccSnapshotHeader | None = None
 
     def feed(self, chunk: bytes) -> None:
         """Take the next chunk of a snapshot; the first is its header."""
@@ -218,4 +218,4 @@ class Restorer:
         if self._header is None or self._state.revision != self._header.revision:
             raise ValueError(f"the snapshot is incomplete: it ends at {self._state.revision}")
         self._state.end_replay()
-        self._target.adopt(self._state)
+        self._target.replace_with(self._state)

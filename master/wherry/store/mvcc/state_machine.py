@@ -21,7 +21,7 @@ import hashlib
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
-from wherry.store.kv import DeleteResult, KeyValue, PutResult, Target
+from wherry.store.kv import CompareTarget, DeleteResult, KeyValue, PutResult
 from wherry.store.mvcc.entry import (
     COMPACTED,
     FUTURE_REVISION,
@@ -35,13 +35,13 @@ from wherry.store.mvcc.entry import (
     STALE_SEQ,
     Alarm,
     Command,
+    CommandOrigin,
     Compact,
     Done,
     Expire,
     Forget,
     Grant,
     Granted,
-    Origin,
     Outcome,
     Refused,
     Register,
@@ -54,7 +54,7 @@ from wherry.store.mvcc.entry import (
     decode_outcome,
     encode_outcome,
 )
-from wherry.store.mvcc.keyspace import Keyspace, Lease
+from wherry.store.mvcc.keyspace import GrantedLease, Keyspace
 from wherry.store.mvcc.operation import (
     Check,
     DeleteDone,
@@ -70,13 +70,13 @@ from wherry.store.mvcc.operation import (
     TxnOp,
     UpdateOp,
 )
-from wherry.store.mvcc.snapshot import FORMAT, Header, Restorer, Snapshot
+from wherry.store.mvcc.snapshot import FORMAT, MvccSnapshot, MvccSnapshotHeader, Restorer
 
 _ONCE = Txn | Transact | Grant | Revoke | Compact | Alarm  # what carries an origin
 MAX_SESSIONS = 1024
 
 
-class Session:
+class ClientSession:
     """A client session: the results of its commands from number `oldest` on, kept for retries."""
 
     __slots__ = ("oldest", "results")
@@ -106,7 +106,7 @@ class MvccState(Keyspace):
         self.applied = 0  # commands applied: the serial of leases
         self.alarms: set[tuple[int, int]] = set()  # (member, kind); only ever iterated sorted
         self.lease_epoch = 0  # moves whenever a lease comes or goes; not part of the state
-        self._sessions: OrderedDict[int, Session] = OrderedDict()  # least recently used first
+        self._sessions: OrderedDict[int, ClientSession] = OrderedDict()  # least recently used first
         self._next_session = 1
 
     # ---- writing
@@ -116,10 +116,10 @@ class MvccState(Keyspace):
         command = decode_command(data)
         self.applied += 1
         if isinstance(command, _ONCE) and command.origin.session:
-            return self._once(command.origin, command)
-        return self._perform(command)
+            return self._apply_once(command.origin, command)
+        return self._execute_command(command)
 
-    def _once(self, origin: Origin, command: Command) -> Outcome:
+    def _apply_once(self, origin: CommandOrigin, command: Command) -> Outcome:
         session = self._sessions.get(origin.session)
         if session is None:
             return Refused(SESSION_EXPIRED)
@@ -130,63 +130,63 @@ class MvccState(Keyspace):
             return known
         if not session.oldest <= origin.seq < session.oldest + MAX_SEQ_WINDOW:
             return Refused(STALE_SEQ)
-        outcome = session.results[origin.seq] = self._perform(command)
+        outcome = session.results[origin.seq] = self._execute_command(command)
         return outcome
 
-    def remembered(self, origin: Origin) -> Outcome | None:
+    def cached_outcome(self, origin: CommandOrigin) -> Outcome | None:
         """Return the stored result of the already applied command `origin`, or None."""
         session = self._sessions.get(origin.session)
         return session.results.get(origin.seq) if session else None
 
-    def _perform(self, command: Command) -> Outcome:
+    def _execute_command(self, command: Command) -> Outcome:
         outcome: Outcome
         match command:
             case Txn():
-                outcome = self._transact(command.checks, command.success, command.failure)
+                outcome = self._apply_txn(command.checks, command.success, command.failure)
             case Transact():
                 body = command.body
-                outcome = self._transact(body.checks, body.success, body.failure)
+                outcome = self._apply_txn(body.checks, body.success, body.failure)
             case Grant():
-                outcome = self._grant(command)
+                outcome = self._grant_lease(command)
             case Revoke():
-                outcome = self._revoke(command.lease)
+                outcome = self._revoke_lease(command.lease)
             case Expire():
-                outcome = self._expire(command)
+                outcome = self._expire_leases(command)
             case Compact():
                 outcome = self._compact(command.revision)
             case Alarm():
-                outcome = self._alarm(command)
+                outcome = self._set_alarm(command)
             case Register():
-                outcome = self._register()
+                outcome = self._register_session()
             case Forget():
                 self._sessions.pop(command.session, None)
                 outcome = Done(self.revision)
         return outcome
 
-    def _register(self) -> Outcome:
+    def _register_session(self) -> Outcome:
         session, self._next_session = self._next_session, self._next_session + 1
-        self._sessions[session] = Session()
+        self._sessions[session] = ClientSession()
         if len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
         return Registered(session)
 
-    def _transact(
+    def _apply_txn(
         self,
         checks: Sequence[Check | RangeCheck],
         success: Sequence[EntryOp],
         failure: Sequence[EntryOp],
     ) -> Outcome:
-        succeeded = all(self._holds(check) for check in checks)
+        succeeded = all(self._comparison_holds(check) for check in checks)
         ops = success if succeeded else failure
         path: list[bool] = []
-        refused = self._refusal(ops, path)
+        refused = self._check_branch(ops, path)
         if refused is not None:
             return refused
-        results = self._run(ops, iter(path))
+        results = self._run_ops(ops, iter(path))
         self._commit()
         return Transacted(self.revision, succeeded, results)
 
-    def _refusal(self, ops: Sequence[EntryOp], path: list[bool]) -> Refused | None:
+    def _check_branch(self, ops: Sequence[EntryOp], path: list[bool]) -> Refused | None:
         """Check a transaction's branch before running it; return its refusal, or None.
 
         The conditions of nested transactions are evaluated on the way, and their outcomes are
@@ -197,43 +197,43 @@ class MvccState(Keyspace):
             refused: Refused | None = None
             if isinstance(op, PutOp):
                 if op.lease or self.alarms:
-                    refused = self._refusal_of_put(op.lease)
+                    refused = self._check_put(op.lease)
             elif isinstance(op, RangeOp):
                 if op.revision:
-                    unreadable = unreadable or self._refusal_of_range(op.revision)
+                    unreadable = unreadable or self._check_range_revision(op.revision)
             elif isinstance(op, UpdateOp):
-                refused = self._refusal_of_update(op)
+                refused = self._check_update(op)
             elif isinstance(op, TxnOp):
-                refused = self._refusal_of_nested(op, path)
+                refused = self._check_nested_txn(op, path)
                 if refused is not None and refused.code in (COMPACTED, FUTURE_REVISION):
                     unreadable, refused = unreadable or refused, None
             if refused is not None:
                 return refused
         return unreadable
 
-    def _refusal_of_nested(self, op: TxnOp, path: list[bool]) -> Refused | None:
-        holds_all = all(self._holds(check) for check in op.checks)
+    def _check_nested_txn(self, op: TxnOp, path: list[bool]) -> Refused | None:
+        holds_all = all(self._comparison_holds(check) for check in op.checks)
         path.append(holds_all)
-        return self._refusal(op.success if holds_all else op.failure, path)
+        return self._check_branch(op.success if holds_all else op.failure, path)
 
-    def _refusal_of_update(self, op: UpdateOp) -> Refused | None:
-        if self.current(op.key) is None:
+    def _check_update(self, op: UpdateOp) -> Refused | None:
+        if self.current_version(op.key) is None:
             return Refused(KEY_NOT_FOUND)
-        return self._refusal_of_put(op.lease or 0)
+        return self._check_put(op.lease or 0)
 
-    def _refusal_of_put(self, lease: int) -> Refused | None:
+    def _check_put(self, lease: int) -> Refused | None:
         if self.alarms and any(kind == NOSPACE for _, kind in self.alarms):
             return Refused(NO_SPACE)
         return Refused(LEASE_NOT_FOUND) if lease and lease not in self.leases else None
 
-    def _refusal_of_range(self, revision: int) -> Refused | None:
+    def _check_range_revision(self, revision: int) -> Refused | None:
         if revision > self.revision:
             return Refused(FUTURE_REVISION)
         if revision < self.compact_revision:
             return Refused(COMPACTED, self.compact_revision)
         return None
 
-    def _run(self, ops: Sequence[EntryOp], path: Iterator[bool]) -> tuple[OpDone, ...]:
+    def _run_ops(self, ops: Sequence[EntryOp], path: Iterator[bool]) -> tuple[OpDone, ...]:
         results: list[OpDone] = []
         for op in ops:
             match op:
@@ -245,51 +245,53 @@ class MvccState(Keyspace):
                 case RangeOp():
                     results.append(RangeDone(self._range(op, self._working_revision())))
                 case UpdateOp():
-                    results.append(PutDone(PutResult(self._update(op))))
+                    results.append(PutDone(PutResult(self._apply_update(op))))
                 case TxnOp():
                     holds = next(path)
-                    done = self._run(op.success if holds else op.failure, path)
+                    done = self._run_ops(op.success if holds else op.failure, path)
                     results.append(TxnDone(holds, done))
         return tuple(results)
 
-    def _update(self, op: UpdateOp) -> KeyValue | None:
-        before = self.current(op.key)
+    def _apply_update(self, op: UpdateOp) -> KeyValue | None:
+        before = self.current_version(op.key)
         value = op.value if op.value is not None else before.value if before else b""
         lease = op.lease if op.lease is not None else before.lease if before else 0
         return self._put(op.key, value, lease)
 
-    def _holds(self, check: Check | RangeCheck) -> bool:
+    def _comparison_holds(self, check: Check | RangeCheck) -> bool:
         if type(check) is RangeCheck and check.end is not None:
             keys = self._live_keys(check.key, check.end)
             return (
-                all(holds(check, self.current(key)) for key in keys) if keys else holds(check, None)
+                all(compare_key(check, self.current_version(key)) for key in keys)
+                if keys
+                else compare_key(check, None)
             )
-        return holds(check, self.current(check.key))
+        return compare_key(check, self.current_version(check.key))
 
     # ---- leases and compaction
 
-    def _grant(self, command: Grant) -> Outcome:
+    def _grant_lease(self, command: Grant) -> Outcome:
         lease = command.lease
         if lease in self.leases:
             return Refused(LEASE_EXISTS)
-        refused = self._refusal_of_put(0)
+        refused = self._check_put(0)
         if refused is not None:
             return refused
         if not lease:
             lease = self.applied
             while lease in self.leases:
                 lease += 1
-        self.leases[lease] = Lease(command.ttl_s, self.applied)
+        self.leases[lease] = GrantedLease(command.ttl_s, self.applied)
         self.lease_epoch += 1
         return Granted(lease, command.ttl_s, self.revision)
 
-    def _revoke(self, lease: int) -> Outcome:
+    def _revoke_lease(self, lease: int) -> Outcome:
         if lease not in self.leases:
             return Refused(LEASE_NOT_FOUND)
         self._end_leases([lease])
         return Done(self.revision)
 
-    def _expire(self, command: Expire) -> Outcome:
+    def _expire_leases(self, command: Expire) -> Outcome:
         over = [
             lease
             for lease, serial in command.leases
@@ -308,7 +310,7 @@ class MvccState(Keyspace):
                     self._delete(key)
         self._commit()
 
-    def _alarm(self, command: Alarm) -> Outcome:
+    def _set_alarm(self, command: Alarm) -> Outcome:
         alarm = (command.member, command.kind)
         if command.active:
             self.alarms.add(alarm)
@@ -328,16 +330,16 @@ class MvccState(Keyspace):
         """Return the bytes that a compaction up to `revision` would free."""
         return sum(
             len(event.prev.key) + len(event.prev.value)
-            for events in self.kept_events(self.compact_revision, revision)
+            for events in self.retained_events(self.compact_revision, revision)
             for event in events
             if event.prev is not None
         )
 
     # ---- snapshots
 
-    def header(self) -> Header:
+    def header(self) -> MvccSnapshotHeader:
         """Return the snapshot's header: revisions, leases, sessions and alarms."""
-        return Header(
+        return MvccSnapshotHeader(
             FORMAT,
             self.applied,
             self.revision,
@@ -351,9 +353,9 @@ class MvccState(Keyspace):
             sorted(self.alarms),
         )
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> MvccSnapshot:
         """Return a consistent view of the current state, readable while writes go on."""
-        return Snapshot(self)
+        return MvccSnapshot(self)
 
     def restorer(self) -> Restorer:
         """Return a `Restorer` that replaces this state with a snapshot fed in chunks."""
@@ -366,15 +368,15 @@ class MvccState(Keyspace):
             restorer.feed(chunk)
         restorer.finish()
 
-    def begin_replay(self, header: Header) -> None:
+    def begin_replay(self, header: MvccSnapshotHeader) -> None:
         """Begin a restore with the snapshot's header: revisions, leases, sessions and alarms."""
         self.applied, self.compact_revision = header.applied, header.compact_revision
         self._next_session = header.next_session
         self._swept = self.revision = max(1, header.compact_revision)
-        self.leases = {lease: Lease(ttl_s, serial) for lease, ttl_s, serial in header.leases}
+        self.leases = {lease: GrantedLease(ttl_s, serial) for lease, ttl_s, serial in header.leases}
         self.alarms = set(header.alarms)
         for sid, oldest, results in header.sessions:
-            session = self._sessions[sid] = Session(oldest)
+            session = self._sessions[sid] = ClientSession(oldest)
             session.results = {seq: decode_outcome(got) for seq, got in results}
 
     def end_replay(self) -> None:
@@ -383,7 +385,7 @@ class MvccState(Keyspace):
             if kv.lease:
                 self.leases[kv.lease].keys.add(kv.key)
 
-    def adopt(self, other: "MvccState") -> None:
+    def replace_with(self, other: "MvccState") -> None:
         """Take over the content of `other`, which must not be used any more."""
         pins, epoch, replaced = self.pins, self.lease_epoch, self.replaced
         self.__dict__.update(other.__dict__)
@@ -398,19 +400,19 @@ class MvccState(Keyspace):
         return sha.hexdigest()
 
 
-def holds(check: Check | RangeCheck, kv: KeyValue | None) -> bool:
+def compare_key(check: Check | RangeCheck, kv: KeyValue | None) -> bool:
     """Whether a comparison with one key holds; None is an absent key."""
     actual: int | bytes
     match check.target:
-        case Target.VERSION:
+        case CompareTarget.VERSION:
             actual = kv.version if kv else 0
-        case Target.CREATE:
+        case CompareTarget.CREATE:
             actual = kv.create_revision if kv else 0
-        case Target.MOD:
+        case CompareTarget.MOD:
             actual = kv.mod_revision if kv else 0
-        case Target.LEASE:
+        case CompareTarget.LEASE:
             actual = kv.lease if kv else 0
-        case Target.VALUE:
+        case CompareTarget.VALUE:
             if kv is None:  # as etcd: no comparison with the value of an absent key holds
                 return False
             actual = kv.value

@@ -2,7 +2,7 @@
 
 A watcher is a position in the state's event log and has no buffer, so a slow watcher costs no memory.
 Once compaction (or `max_lag` revisions) has passed its position, it gets an error and must list
-again. `WatchHub.advance` wakes a watcher only for events in its range. Watchers of the same range at
+again. `WatchHub.notify_watchers` wakes a watcher only for events in its range. Watchers of the same range at
 the same position get the same batch object, which is built and encoded once.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Event, WatchBatch
-from wherry.store.mvcc.entry import covers
+from wherry.store.mvcc.entry import range_contains
 from wherry.store.mvcc.state_machine import MvccState
 
 MAX_BATCH_EVENTS = 500
@@ -21,7 +21,7 @@ _SHARED_REVISIONS = 64  # who is further behind reads for himself: nobody else n
 _Where = tuple[bytes, bytes | None, int]  # key, end, position
 
 
-def _size(event: Event) -> int:
+def _event_size(event: Event) -> int:
     """Return the size in bytes of an event's value plus its previous value."""
     return len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
 
@@ -36,7 +36,7 @@ class Watcher:
         self.position = revision  # every change up to here was handed out
         self._due: Callable[[], None] | None = None
 
-    def match(self, events: Sequence[Event]) -> list[Event]:
+    def matching_events(self, events: Sequence[Event]) -> list[Event]:
         """Return the `events` whose keys are in the watched range."""
         key, end = self.key, self.end
         if end is None:
@@ -58,40 +58,40 @@ class Watcher:
         if state.revision - self.position > self._hub.max_lag:
             raise CompactedError(max(state.compact_revision, state.revision - self._hub.max_lag))
         if state.revision - self.position > _SHARED_REVISIONS:
-            self.position, batch = self._read(state)
+            self.position, batch = self._read_next_batch(state)
             return batch
-        shared = self._hub.shared()
+        shared = self._hub.shared_batch_cache()
         where = (self.key, self.end, self.position)
         if where not in shared:
-            shared[where] = self._read(state)
+            shared[where] = self._read_next_batch(state)
         self.position, batch = shared[where]
         return batch
 
-    def _read(self, state: MvccState) -> tuple[int, WatchBatch | None]:
+    def _read_next_batch(self, state: MvccState) -> tuple[int, WatchBatch | None]:
         """Return the revision read up to, and the next batch of matching events or None."""
         found: list[Event] = []
         size = 0
         position = self.position
-        for events in state.events(position, state.revision):
+        for events in state.events_between(position, state.revision):
             position += 1
-            matched = self.match(events)
+            matched = self.matching_events(events)
             if matched:
                 found += matched
-                size += sum(map(_size, matched))
+                size += sum(map(_event_size, matched))
                 if len(found) >= MAX_BATCH_EVENTS or size >= MAX_BATCH_BYTES:
                     break
         else:
             position = max(self.position, state.revision)
         return position, WatchBatch(position, found) if found else None
 
-    def when_due(self, due: Callable[[], None]) -> None:
+    def call_when_ready(self, due: Callable[[], None]) -> None:
         """Call `due` once, as soon as `poll` may have events or the hub is closed.
 
         It is called in the very turn in which the change was applied, and must not wait.
         """
         self._due = due
 
-    async def next(self, timeout_s: float | None = None) -> WatchBatch:
+    async def next_batch(self, timeout_s: float | None = None) -> WatchBatch:
         """Wait for changes; after `timeout_s` return an empty batch, which reports progress.
 
         Raises:
@@ -101,7 +101,7 @@ class Watcher:
         deadline = None if timeout_s is None else loop.time() + timeout_s
         while (batch := self.poll()) is None:
             due = asyncio.Event()
-            self.when_due(due.set)
+            self.call_when_ready(due.set)
             try:
                 async with asyncio.timeout_at(deadline):
                     await due.wait()
@@ -115,7 +115,9 @@ class Watcher:
         """Wake a waiting watcher if `events` touch its range, else move it up to `revision`."""
         if self._due is None:
             return
-        if any(covers(self.key, self.end, event.kv.key) for batch in events for event in batch):
+        if any(
+            range_contains(self.key, self.end, event.kv.key) for batch in events for event in batch
+        ):
             self.wake()
         elif self.position >= revision - len(events):
             self.position = max(self.position, revision)
@@ -153,7 +155,7 @@ class WatchHub:
         self._watchers[watcher] = None
         return watcher
 
-    def shared(self) -> dict["_Where", tuple[int, WatchBatch | None]]:
+    def shared_batch_cache(self) -> dict["_Where", tuple[int, WatchBatch | None]]:
         """Return the cache of batches by (key, end, position), valid for the current revision."""
         if self._shared_at != self.state.revision:
             self._shared_at = self.state.revision
@@ -164,14 +166,14 @@ class WatchHub:
         """Unregister `watcher` from the hub."""
         self._watchers.pop(watcher, None)
 
-    def advance(self) -> None:
+    def notify_watchers(self) -> None:
         """Wake the watchers whose range has changed since the last call."""
         revision = self.state.revision
         if revision == self._told:
             return
         told, self._told = self._told, revision
         try:
-            events = list(self.state.events(told, revision))
+            events = list(self.state.events_between(told, revision))
         except CompactedError:  # a snapshot replaced the state: let everybody look
             self.wake_all()
             return

@@ -9,7 +9,7 @@
 A member refuses a command *before* it is proposed. The replicated state knows nothing of it, so
 members with different quotas, disks or versions cannot diverge, and the refusal ends with its cause.
 A member that the others can spare refuses nothing for its disk: it stops when that is full.
-Each follower reports its `Room` to the leader, which refuses in the place of one that the majority
+Each follower reports its `DiskSpaceLevel` to the leader, which refuses in the place of one that the majority
 needs: a write that arrives at another member fills that disk as well.
 
 The store cannot tell what is essential, for values may be encrypted: the deletion of a pod begins
@@ -24,12 +24,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api.quantity import format_size
-from wherry.store.kv import Compare, Target
+from wherry.store.kv import Compare, CompareTarget
 from wherry.store.mvcc.entry import Command, Transact, Txn
 from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
-from wherry.store.raft.message import Room
+from wherry.store.raft.message import DiskSpaceLevel
 
-ESSENTIAL: Final = Compare(b"wherry:essential", Target.VERSION, ">", -1)
+ESSENTIAL: Final = Compare(b"wherry:essential", CompareTarget.VERSION, ">", -1)
 _MIB: Final = 1 << 20
 _MEMORY_PER_BYTE: Final = 5
 """The default quota is the memory divided by this: store and API server take 2.5 to 3 times the
@@ -51,15 +51,15 @@ class Quota:
 
     backend_bytes: int = 2048 * _MIB
 
-    def exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
+    def is_exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
         """Tell whether `size_bytes` exceeds the quota, or 99 % of it if it `already` did."""
-        return self._above(size_bytes, 99 if already else 100)
+        return self._is_above_percent(size_bytes, 99 if already else 100)
 
-    def near(self, size_bytes: int, *, already: bool = False) -> bool:
+    def is_nearly_exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
         """Tell whether `size_bytes` is above 80 % of the quota, or 78 % if it `already` was."""
-        return self._above(size_bytes, 78 if already else 80)
+        return self._is_above_percent(size_bytes, 78 if already else 80)
 
-    def _above(self, size_bytes: int, percent: int) -> bool:
+    def _is_above_percent(self, size_bytes: int, percent: int) -> bool:
         return 0 <= self.backend_bytes * percent < size_bytes * 100
 
 
@@ -76,7 +76,7 @@ def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
 
 
 @dataclass(frozen=True, slots=True)
-class Space:
+class SpaceUsage:
     """The measurements of data size and disk space that decide whether writes are refused.
 
     Attributes:
@@ -86,8 +86,8 @@ class Space:
         free_bytes: What the disk has left; None if it is not measured.
         spare: Whether the other members would be a majority without this one.
         log_room_bytes: What is left of the log's current segment.
-        needed_low: On the leader: voters with `Room.LOW` or less, if the majority needs one.
-        needed_full: The same with `Room.NONE`.
+        needed_low: On the leader: voters with `DiskSpaceLevel.LOW` or less, if the majority needs one.
+        needed_full: The same with `DiskSpaceLevel.NONE`.
     """
 
     size_bytes: int
@@ -101,7 +101,7 @@ class Space:
 
 
 @dataclass(frozen=True, slots=True)
-class Shortage:
+class SpaceShortage:
     """Whether a member lacks room in its quota or on its disk.
 
     Attributes:
@@ -121,26 +121,26 @@ class Shortage:
     needed: tuple[str, ...] = ()
 
     @property
-    def refusing(self) -> bool:
+    def refuses_writes(self) -> bool:
         """Whether ordinary writes are refused."""
         return self.over_quota or self.refuses_for_disk
 
-    def refuses(self, command: Command) -> bool:
+    def refuses_command(self, command: Command) -> bool:
         """Tell whether `command` is refused for lack of space, because it contains a put.
 
         A transaction marked as essential is refused only when the log is full.
         """
-        if not (self.refusing and isinstance(command, Txn | Transact)):
+        if not (self.refuses_writes and isinstance(command, Txn | Transact)):
             return False
         body = command if isinstance(command, Txn) else command.body
         if not self.log_full and any(check.key == ESSENTIAL.key for check in body.checks):
             return False
-        return _puts(body.success) or _puts(body.failure)
+        return _contains_put(body.success) or _contains_put(body.failure)
 
 
-def _puts(ops: Sequence[EntryOp]) -> bool:
+def _contains_put(ops: Sequence[EntryOp]) -> bool:
     return any(
-        _puts((*op.success, *op.failure))
+        _contains_put((*op.success, *op.failure))
         if isinstance(op, TxnOp)
         else isinstance(op, PutOp | UpdateOp)
         for op in ops
@@ -152,29 +152,31 @@ def snapshot_room_bytes(size_bytes: int) -> int:
     return size_bytes + size_bytes // 2
 
 
-def reserve_bytes(space: Space) -> int:
+def reserve_bytes(space: SpaceUsage) -> int:
     """Return the disk space to keep free: for the log's next segment and the next snapshot."""
     return space.segment_bytes + snapshot_room_bytes(space.size_bytes)
 
 
-def room(space: Space) -> Room:
+def classify_disk_space(space: SpaceUsage) -> DiskSpaceLevel:
     """Classify a member's free disk space as enough, low or none."""
     free = space.free_bytes
     if free is None or free >= reserve_bytes(space):
-        return Room.ENOUGH
+        return DiskSpaceLevel.ENOUGH
     ending = free < space.segment_bytes and space.log_room_bytes < space.segment_bytes // 16
-    return Room.NONE if ending else Room.LOW
+    return DiskSpaceLevel.NONE if ending else DiskSpaceLevel.LOW
 
 
-def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
+def assess_shortage(quota: Quota, space: SpaceUsage, before: SpaceShortage) -> SpaceShortage:
     """Return whether a member lacks quota or disk space; `before` gives the hysteresis."""
-    size, own = space.size_bytes, room(space)
-    near = quota.near(size, already=before.near_quota) and (space.swept or before.near_quota)
-    over = quota.exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)
-    low = own is not Room.ENOUGH
+    size, own = space.size_bytes, classify_disk_space(space)
+    near = quota.is_nearly_exceeded(size, already=before.near_quota) and (
+        space.swept or before.near_quota
+    )
+    over = quota.is_exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)
+    low = own is not DiskSpaceLevel.ENOUGH
     refuses = (low and not space.spare) or bool(space.needed_low)
-    log_full = (own is Room.NONE and not space.spare) or bool(space.needed_full)
-    return Shortage(near, over, low, refuses, log_full, space.needed_low)
+    log_full = (own is DiskSpaceLevel.NONE and not space.spare) or bool(space.needed_full)
+    return SpaceShortage(near, over, low, refuses, log_full, space.needed_low)
 
 
 def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
@@ -182,13 +184,13 @@ def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
 
     It is if it ends the refusal of writes, or frees more than 2 % of the quota.
     """
-    ends_refusal = quota.exceeded(size_bytes, already=True) and not quota.exceeded(
+    ends_refusal = quota.is_exceeded(size_bytes, already=True) and not quota.is_exceeded(
         size_bytes - history_bytes, already=True
     )
     return ends_refusal or history_bytes > quota.backend_bytes // 50
 
 
-def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
+def quota_problem(lacking: SpaceShortage, quota: Quota) -> str | None:
     """Return a message with cause and remedy if the data is near or over the quota, else None."""
     remedy = (
         "delete objects that are not needed, or raise --quota-backend-bytes on every master "
@@ -202,7 +204,7 @@ def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
     return None
 
 
-def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
+def member_disk_problem(lacking: SpaceShortage, own_name: str) -> str | None:
     """Return a message if this leader refuses writes because other disks are full, else None."""
     others = ", ".join(name for name in lacking.needed if name != own_name)
     if not others:
@@ -213,7 +215,7 @@ def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
     )
 
 
-def disk_problem(lacking: Shortage, directory: str) -> str | None:
+def disk_problem(lacking: SpaceShortage, directory: str) -> str | None:
     """Return a message with cause and remedy if the member's disk is nearly full, else None."""
     if not lacking.low_disk:
         return None

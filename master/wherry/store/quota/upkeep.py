@@ -19,10 +19,10 @@ from wherry.store.quota.space import (
     member_disk_problem,
     quota_problem,
 )
-from wherry.store.raft.disk import Directory
-from wherry.store.raft.served import FILE_NAME, Served, read_served
+from wherry.store.raft.disk import DirectoryDisk
+from wherry.store.raft.served import FILE_NAME, ServedMarker, read_served
 from wherry.store.replica import Replica
-from wherry.store.tools.diverged import kept_problem
+from wherry.store.tools.diverged import diverged_directory_warning
 
 log = logging.getLogger(__name__)
 _START_STEP_S: Final = 0.02
@@ -33,7 +33,7 @@ _ALARM: Final = (
 )
 
 
-class Upkeep:
+class MemberUpkeep:
     """Sets a member's quota, reports lack of space, and keeps the file SERVED current.
 
     Args:
@@ -44,28 +44,28 @@ class Upkeep:
     """
 
     def __init__(
-        self, replica: Replica, disk: Directory, quota_bytes: int, memory_bytes: int
+        self, replica: Replica, disk: DirectoryDisk, quota_bytes: int, memory_bytes: int
     ) -> None:
         self._replica = replica
         self._disk = disk
         self._quota_bytes = quota_bytes
         self._memory_bytes = memory_bytes
-        self._first_size_bytes = (read_served(disk) or Served()).first_size_bytes
+        self._first_size_bytes = (read_served(disk) or ServedMarker()).first_size_bytes
         self._recorded = -1
         self._started = False
         self._problems: dict[str, Check] = {
             "quota": lambda: quota_problem(replica.shortage, replica.quota),
             "disk": lambda: disk_problem(replica.shortage, str(disk.path)),
             "member-disk": lambda: member_disk_problem(replica.shortage, replica.config.name),
-            "alarm": lambda: _ALARM if replica.alarmed else None,
+            "alarm": lambda: _ALARM if replica.has_nospace_alarm else None,
         }
         self._set_quota()
 
-    def register(self, health: Health) -> None:
+    def register_health_checks(self, health: Health) -> None:
         """Register the member's readiness check and its problem reports with `health`."""
         health.add_check("raft", self._why_not_ready)
         health.add_problem("catching-up", self._replica.catching_up_problem)
-        health.add_problem("diverged", lambda: kept_problem(self._disk.path))
+        health.add_problem("diverged", lambda: diverged_directory_warning(self._disk.path))
         for name, check in self._problems.items():
             health.add_problem(name, check)
 
@@ -86,19 +86,19 @@ class Upkeep:
         if self._first_size_bytes is None:
             self._first_size_bytes = replica.state.size_bytes
             self._set_quota()
-        replica.look_at_space()
-        self._record(replica.last_applied)
+        replica.check_space()
+        self._write_served_index(replica.last_applied)
         self._started = True
         said: dict[str, str | None] = {}
         while True:
             # Recorded a minute late, so that a copy of the running member's files still opens.
             applied = replica.last_applied
             for _ in range(_LOOKS_PER_RECORD):
-                self._log_changes(said)
+                self._log_problem_changes(said)
                 await asyncio.sleep(1)
-            self._record(applied)
+            self._write_served_index(applied)
 
-    def _log_changes(self, said: dict[str, str | None]) -> None:
+    def _log_problem_changes(self, said: dict[str, str | None]) -> None:
         for name, check in self._problems.items():
             why = check()
             if why != said.get(name):
@@ -108,16 +108,16 @@ class Upkeep:
     def close(self) -> None:
         """Write the last applied index to the file SERVED, after the member has stopped."""
         if self._started:
-            self._record(self._replica.last_applied)
+            self._write_served_index(self._replica.last_applied)
 
-    def _record(self, applied: int) -> None:
+    def _write_served_index(self, applied: int) -> None:
         """Write `applied` - 1 to the file SERVED, the index that the log must reach at a restart.
 
         The newest entry is left out because damage to it counts as a torn write.
         """
         if applied <= self._recorded:
             return
-        served = Served(applied - 1, self._first_size_bytes)
+        served = ServedMarker(applied - 1, self._first_size_bytes)
         try:
             atomic_write(self._disk.path / FILE_NAME, msgspec.json.encode(served), mode=0o600)
         except OSError as error:  # the older file stays true, and a full disk is reported anyway
@@ -129,13 +129,13 @@ class Upkeep:
 def memory_limit_bytes(root: Path = Path("/")) -> int:
     """Return the least of the physical memory and the limits of our cgroup and its ancestors."""
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
-    for file in _limit_files(root):
+    for file in _cgroup_limit_files(root):
         with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
             limits.append(int(file.read_text()))
     return min(limits)
 
 
-def _limit_files(root: Path) -> Iterator[Path]:
+def _cgroup_limit_files(root: Path) -> Iterator[Path]:
     try:
         lines = (root / "proc/self/cgroup").read_text().splitlines()
     except OSError:

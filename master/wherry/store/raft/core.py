@@ -7,12 +7,12 @@ that its own version does unsafely (measured: docs/adr/0001) is replaced, throug
     its                                       here
     journal without fsync or checksums        `Wal`; nothing is told or counted before `sync`
     pickle on every wire, and in commands     typed messages; commands are opaque bytes
-    deletes matching entries                  `match`
+    deletes matching entries                  `match_entries`
     sends as long as its heartbeat lasts      `_send_entries`, `_send_snapshot`
     acks without a term; rewinds nextIndex    `_on_ack`
     silence towards a stale leader            `StaleTerm`
     commits over an unmatched log             commit indexes are clamped to what matched
-    no pre-vote, 30 s of deposed leadership   `_ask_before_campaign`; check-quorum in 1 s
+    no pre-vote, 30 s of deposed leadership   `_start_pre_vote`; check-quorum in 1 s
     membership pickled, without learners      `change_members`
     no linearizable reads                     ReadIndex: `read_index`
     exceptions in apply retried for ever      fail-stop
@@ -47,7 +47,7 @@ message that did not compare logs commits nothing.
 **Members** change one at a time, by entries of the log:
 
 * The newest configuration in the log is in force from the moment that it is appended, and no
-  longer when it is cut off (`_adopt`; Raft's thesis, 4.1).
+  longer when it is cut off (`_adopt_latest_configuration`; Raft's thesis, 4.1).
 * A leader changes it only when an entry of its own term is committed and the last change is;
   without the first rule two leaders could commit with majorities that do not meet.
 * A leader never removes itself: it transfers leadership before (`Replica`). So a leader is a voter.
@@ -70,26 +70,32 @@ import msgspec
 from wherry.store.members.membership import (
     UNHEALTHY,
     Change,
-    Configuration,
+    MemberConfiguration,
     MemberError,
     MemberInfo,
-    Progress,
     PromoteMember,
     ReplaceMember,
-    change,
+    ReplicationProgress,
+    apply_change,
     decode,
     encode,
-    initial,
-    readdressed,
+    initial_configuration,
+    with_peer_addresses,
 )
 from wherry.store.raft import message as msg
-from wherry.store.raft.divergence import DivergedError, checksum, contradicts, lacks, outlived
+from wherry.store.raft.divergence import (
+    DivergedError,
+    cluster_moved_on_error,
+    entry_checksum,
+    first_conflict_index,
+    lacks_membership_change,
+)
 from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
-from wherry.store.raft.machine import Lost, RaftConfig
-from wherry.store.raft.match import Append, Matched, Reject, match
-from wherry.store.raft.snapshot import Header
-from wherry.store.raft.syncobj import Member, Owner, SyncObjMember, loop_time
-from wherry.store.raft.transfer import Transfers
+from wherry.store.raft.machine import NoResult, RaftConfig
+from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries, match_entries
+from wherry.store.raft.snapshot import SnapshotHeader
+from wherry.store.raft.syncobj import CoreOwner, Member, SyncObjMember, loop_time
+from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
 
 log = logging.getLogger(__name__)
@@ -102,9 +108,9 @@ _TAIL_BYTES: Final = 16 << 20  # behind the newest snapshot, for members that ar
 _MAX_APPEND_BYTES: Final = 4 << 20
 _LOOK_S: Final = 0.1  # how often the leader tries to replace and promote members with new disks
 _MAX_QUEUE_BYTES: Final = 64 << 20
-Reply = Callable[[R | Lost], None]
-MembersReply = Callable[[tuple[MemberInfo, ...] | MemberError | Lost], None]
-ReadReply = Callable[[int | Lost], None]
+Reply = Callable[[R | NoResult], None]
+MembersReply = Callable[[tuple[MemberInfo, ...] | MemberError | NoResult], None]
+ReadReply = Callable[[int | NoResult], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +125,7 @@ class FollowerTerm:
     term: int
 
 
-class _Read:
+class _ReadIndexBatch:
     """ReadIndex requests that one round of heartbeats confirms."""
 
     def __init__(self, number: int, index: int, replies: list[ReadReply]) -> None:
@@ -128,11 +134,11 @@ class _Read:
         self.replies = replies
 
 
-def base_of(config: RaftConfig) -> bytes:
+def initial_membership(config: RaftConfig) -> bytes:
     """Return the encoded membership with which a member with an empty disk starts."""
     if config.joined is not None:
         return config.joined.base
-    return encode(initial(config.cluster, config.members, config.peers))
+    return encode(initial_configuration(config.cluster, config.members, config.peers))
 
 
 class RaftCore(SyncObjMember, Generic[R]):
@@ -142,14 +148,19 @@ class RaftCore(SyncObjMember, Generic[R]):
     """
 
     def __init__(
-        self, config: RaftConfig, wal: Wal, transfers: Transfers, owner: Owner[R], rng: Random
+        self,
+        config: RaftConfig,
+        wal: Wal,
+        transfers: SnapshotTransfers,
+        owner: CoreOwner[R],
+        rng: Random,
     ) -> None:
         # Commands and reads.
         self._commands: deque[tuple[bytes, Reply[R]]] = deque()
         self._queued_bytes = 0
         self._waiting: dict[int, tuple[int, Reply[R]]] = {}
         self._reads: list[ReadReply] = []
-        self._confirming: list[_Read] = []
+        self._confirming: list[_ReadIndexBatch] = []
         self._told = 0  # the commit index that was last sent to followers
         self._standing = (False, 0)  # whether this member leads, in which term
         self._successor: Member | None = None  # of a leadership transfer; nothing is appended ...
@@ -157,7 +168,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._urged_at = 0.0
         # Members.
         addresses = dict(zip(config.members, config.peers, strict=False))
-        first = readdressed(decode(wal.base or base_of(config)), addresses)
+        first = with_peer_addresses(decode(wal.base or initial_membership(config)), addresses)
         self._base: tuple[int, bytes] = (0, encode(first))
         self._in_force: tuple[int, bytes] = (-1, b"")
         self.configuration = first
@@ -168,8 +179,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._unsure: set[Member] = set()  # ... and the members that are `fresh`
         self._look_again_at = 0.0
         self._held: dict[str, int] = {}  # committed entries that each is known to have had
-        self.room = msg.Room.ENOUGH  # on this member's disk ...
-        self._rooms: dict[Member, msg.Room] = {}  # ... and on those of its followers
+        self.room = msg.DiskSpaceLevel.ENOUGH  # on this member's disk ...
+        self._rooms: dict[Member, msg.DiskSpaceLevel] = {}  # ... and on those of its followers
         # Entries and acknowledgements.
         self._transfers = transfers
         self._read_number = 0  # of ReadIndex rounds; every append carries it
@@ -184,16 +195,16 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._votes: set[Member] = set()  # votes for this candidate in this term ...
         self._counted: set[Member] = set()  # ... and those that were passed to PySyncObj
         self._campaign = False
-        self._unchecked_until = float("inf")  # set in the first round; see `_unchecked`
+        self._unchecked_until = float("inf")  # set in the first round; see `_awaits_rollback_check`
         self._caught_up = False  # with a leader, since the start or since it became fresh
         self._candidate_log = (0, 0)  # index and term of the last entry of the last candidate
         super().__init__(config, wal, owner, rng)
-        self._adopt()
+        self._adopt_latest_configuration()
 
     # ---- for the replica
 
     @property
-    def settled(self) -> bool:
+    def is_settled(self) -> bool:
         """Whether this member has a leader and has applied a commit index of the current term."""
         in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
         return (
@@ -203,11 +214,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         )
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
-        """Queue a command for the log; `reply` gets its result once applied, or a `Lost`."""
+        """Queue a command for the log; `reply` gets its result once applied, or a `NoResult`."""
         if not self.is_leader:
-            reply(Lost.NOT_LEADER)
+            reply(NoResult.NOT_LEADER)
         elif self._queued_bytes > _MAX_QUEUE_BYTES:
-            reply(Lost.BUSY)
+            reply(NoResult.BUSY)
         else:
             self._commands.append((command, reply))
             self._queued_bytes += len(command)
@@ -219,15 +230,15 @@ class RaftCore(SyncObjMember, Generic[R]):
         term can make unnecessary.
         """
         if not self.is_leader:
-            reply(Lost.NOT_LEADER)
-        elif follower is not None and self._suffices(follower):
+            reply(NoResult.NOT_LEADER)
+        elif follower is not None and self._forms_quorum_with(follower):
             reply(self.commit)
         else:
             self._reads.append(reply)
             return True
         return False
 
-    def _suffices(self, follower: FollowerTerm) -> bool:
+    def _forms_quorum_with(self, follower: FollowerTerm) -> bool:
         """Whether `follower` is in this leader's term, and the two together are a majority."""
         node = self._peers.get(follower.member)
         return (
@@ -238,7 +249,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             and self.commit >= self._noop_index
         )
 
-    def hand_over(self, to: str | None = None) -> bool:
+    def transfer_leadership(self, to: str | None = None) -> bool:
         """Start a leadership transfer to the voter `to`, or to the most up-to-date voter.
 
         Return False if this member does not lead or no voter qualifies. Nothing is appended during
@@ -247,7 +258,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         match_index = self._match_index
         ready = [
             node
-            for node in self._connected & self._other_voters
+            for node in self._connected_members & self._other_voters
             if to in (None, node.id) and node not in self._unsure
         ]
         if not self.is_leader or not ready:
@@ -255,18 +266,18 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
         self._wait_until = loop_time() + self._config.election_min_s
         self._urged_at = float("-inf")
-        self._urge_successor()
+        self._drive_leader_transfer()
         return True
 
-    def _urge_successor(self) -> None:
+    def _drive_leader_transfer(self) -> None:
         node, now = self._successor, loop_time()
         if node is None:
             return
         if now > self._wait_until or node not in self._other_voters:
             self._successor = None
-            self._owner.wake()
+            self._owner.schedule_tick()
         elif (
-            self._match_index.get(node, 0) == self.last
+            self._match_index.get(node, 0) == self.last_index
             and now - self._urged_at > self._config.heartbeat_s
         ):
             self._urged_at = now
@@ -287,12 +298,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._wal.sync()
         self._flush_acks()
         self._onTick(0.0)
-        self._notice()
+        self._handle_leadership_change()
         self._become_voter()
-        self._urge_successor()
-        self._mend()
+        self._drive_leader_transfer()
+        self._replace_and_promote_members()
 
-    def due(self) -> float:
+    def next_tick_time(self) -> float:
         """Return the loop time by which `tick` must be called even if no event occurs.
 
         Every event (a message, a command, a connection) is followed by a tick anyway.
@@ -304,11 +315,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         latest = loop_time() + self._config.election_max_s
         return min(latest, self._election_deadline) if self._voter else latest
 
-    def connected(self, name: str) -> None:
+    def on_connected(self, name: str) -> None:
         """Record that the connection to the member `name` is up."""
         self._transport.connected(Member(name))
 
-    def disconnected(self, name: str) -> None:
+    def on_disconnected(self, name: str) -> None:
         """Record that the connection to the member `name` is down; end its snapshot transfer."""
         self._transport.disconnected(Member(name))
         self._transfers.stop(name)
@@ -319,11 +330,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         A heartbeat that changes nothing needs no tick. The sender may be unknown to this log.
         """
         node = self._peers.get(name) or Member(name)
-        before = self._position(node)
+        before = self._replication_position(node)
         match message:
             case msg.Append():
                 self._on_append(node, message)
-                self._adopt()
+                self._adopt_latest_configuration()
             case msg.Ack():
                 self._on_ack(node, message)
             case msg.Heartbeat() | msg.SnapshotChunk():
@@ -331,22 +342,22 @@ class RaftCore(SyncObjMember, Generic[R]):
             case msg.SnapshotAck():
                 self._on_snapshot_ack(node, message)
             case msg.PreVote() | msg.PreVoteGranted() | msg.RequestVote() | msg.Vote():
-                self._on_election(node, message)
+                self._on_election_message(node, message)
             case msg.StaleTerm() | msg.TimeoutNow() | msg.Removed():
-                self._on_word(node, message)
+                self._on_control_message(node, message)
             case msg.Payload():
                 raise AssertionError("payloads are for the layer above")
-        self._notice()
+        self._handle_leadership_change()
         if isinstance(message, msg.Ack):
             self._finish_reads()  # at once: reads need no further round
-        return not self._sign_of_life(message) or self._position(node) != before
+        return not self._is_plain_heartbeat(message) or self._replication_position(node) != before
 
-    def _position(self, node: Member) -> tuple[str | None, int, int, int]:
+    def _replication_position(self, node: Member) -> tuple[str | None, int, int, int]:
         # A member that only reaches what the majority has already is no reason for a round.
         matched = max(self._match_index.get(node, 0), self.commit)
         return self.leader, self.term, self.commit, matched
 
-    def _sign_of_life(self, message: msg.Message) -> bool:
+    def _is_plain_heartbeat(self, message: msg.Message) -> bool:
         """Whether `message` is a plain heartbeat or ack that needs no tick.
 
         Such a heartbeat is acknowledged here.
@@ -355,12 +366,12 @@ class RaftCore(SyncObjMember, Generic[R]):
             return self.is_leader and not (message.reset or self._successor)
         if not isinstance(message, msg.Append) or message.entries:
             return False
-        quiet = self._wal.durable and not self._wal.fresh and self.commit == self.applied
+        quiet = self._wal.is_durable and not self._wal.fresh and self.commit == self.applied
         if quiet:
             self._flush_acks()
         return quiet
 
-    def install(self, header: Header, replace_state: Callable[[], None]) -> bool:
+    def install_snapshot(self, header: SnapshotHeader, replace_state: Callable[[], None]) -> bool:
         """Replace state and log by a durable snapshot; False if the state is already newer."""
         index, term = header.index, header.term
         if index <= self.applied:
@@ -373,14 +384,14 @@ class RaftCore(SyncObjMember, Generic[R]):
         self.commit = max(self.commit, index)
         self._wal.commit = self.commit
         for each in [i for i in self._waiting if i <= index]:
-            self._waiting.pop(each)[1](Lost.UNKNOWN)
+            self._waiting.pop(each)[1](NoResult.UNKNOWN)
         return True
 
-    def forget_before(self, index: int) -> None:
+    def drop_entries_before(self, index: int) -> None:
         """Free older entries in memory, because a durable snapshot ends with `index`."""
-        self._wal.forget_before(self._transfers.oldest(index), _TAIL_BYTES)
+        self._wal.free_memory_before(self._transfers.oldest_needed_index(index), _TAIL_BYTES)
 
-    def start_at(self, header: Header) -> None:
+    def resume_from_snapshot(self, header: SnapshotHeader) -> None:
         """Resume from the snapshot that the state machine was restored from at start-up."""
         index = header.index
         self.restore_configuration(header.members_index, header.members)
@@ -389,7 +400,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     # ---- leading, and ceasing to
 
-    def _notice(self) -> None:
+    def _handle_leadership_change(self) -> None:
         """Handle the gain or the loss of this member's leadership."""
         standing = (self.is_leader, self.term)
         if standing == self._standing:
@@ -398,23 +409,23 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._standing = standing
         self._votes, self._counted = set(), set()
         if led:
-            self._resign()
+            self._on_leadership_lost()
         if standing[0]:
             self._told = 0
             self._confirmed = {}
             log.info("leading", extra={"member": self._config.name, "term": standing[1]})
 
-    def _resign(self) -> None:
+    def _on_leadership_lost(self) -> None:
         log.info("no longer the leader", extra={"member": self._config.name})
         self._transfers.clear()
         self._confirmed = {}
         self._successor = None
-        self._drop_change()
+        self._abort_pending_change()
         if not self.is_leader:
             self._postpone_campaign()
         waiting, self._waiting = self._waiting, {}
         for _, reply in waiting.values():
-            reply(Lost.UNKNOWN)
+            reply(NoResult.UNKNOWN)
         self._refuse_queued()
 
     def _refuse_queued(self) -> None:
@@ -423,22 +434,22 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         commands, self._commands, self._queued_bytes = self._commands, deque(), 0
         for _, reply in commands:
-            reply(Lost.NOT_LEADER)
+            reply(NoResult.NOT_LEADER)
         reads = [reply for one in self._confirming for reply in one.replies] + self._reads
         self._confirming, self._reads = [], []
         for read in reads:
-            read(Lost.NOT_LEADER)
+            read(NoResult.NOT_LEADER)
 
     # ---- elections
 
-    def hung_up(self, name: str) -> None:
+    def on_incoming_closed(self, name: str) -> None:
         """Campaign soon if the leader closed its connection: its process is probably dead."""
         if self.leader == name and not self.is_leader:
             self._heard_at = float("-inf")
             soon = self._rng.uniform(0.1, 0.5) * self._config.election_min_s
             self._election_deadline = min(self._election_deadline, loop_time() + soon)
 
-    def _on_election(
+    def _on_election_message(
         self,
         node: Member,
         message: msg.PreVote | msg.PreVoteGranted | msg.RequestVote | msg.Vote,
@@ -452,10 +463,10 @@ class RaftCore(SyncObjMember, Generic[R]):
                     self._pre_votes[node] = message
                     self._count_pre_votes()
             case msg.RequestVote(term, last_index, last_term, unanimous, known):
-                if self._wal.fresh and (not unanimous or self._outdated(known)):
+                if self._wal.fresh and (not unanimous or self._lacks_original_voter(known)):
                     return
                 self._candidate_log = (last_index, last_term)
-                self._to_syncobj(
+                self._deliver_to_syncobj(
                     node,
                     {
                         "type": "request_vote",
@@ -485,25 +496,27 @@ class RaftCore(SyncObjMember, Generic[R]):
         news = self._votes - self._counted if enough else set()
         self._counted = self._counted | news
         for voter in sorted(news, key=lambda one: str(one.id)):
-            self._to_syncobj(voter, {"type": "response_vote", "term": self.term})
+            self._deliver_to_syncobj(voter, {"type": "response_vote", "term": self.term})
 
     def _on_pre_vote(self, node: Member, request: msg.PreVote) -> None:
-        if self._tell_removed(node, request.id):
+        if self._notify_if_removed(node, request.id):
             return
         if request.term <= self.term:
             self._send(node, msg.StaleTerm(self.term))
             return
-        mine = (self._wal.entries[-1][2], self.last)
+        mine = (self._wal.entries[-1][2], self.last_index)
         quiet = loop_time() - self._heard_at >= self._config.election_min_s
         if not self.is_leader and quiet and (request.last_term, request.last_index) >= mine:
-            self._send(node, msg.PreVoteGranted(request.term, self._wal.fresh, self._unchecked))
+            self._send(
+                node, msg.PreVoteGranted(request.term, self._wal.fresh, self._awaits_rollback_check)
+            )
 
     @property
-    def _unchecked(self) -> bool:
+    def _awaits_rollback_check(self) -> bool:
         """Whether this member has just started, and no leader has yet checked its disk for a rollback."""
         return not self._caught_up and loop_time() < self._unchecked_until
 
-    def _ask_before_campaign(self) -> None:
+    def _start_pre_vote(self) -> None:
         """Pre-vote: raise the term only if a majority would vote for this member."""
         retry_s = self._rng.uniform(0.2, 0.5) * self._config.election_min_s
         self._election_deadline = loop_time() + retry_s
@@ -512,7 +525,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         term = self._wal.entries[-1][2]
         for node in self._peers.values():
             if node in self._other_voters:
-                self._send(node, msg.PreVote(self._pre_term, self.last, term, self.member_id))
+                self._send(node, msg.PreVote(self._pre_term, self.last_index, term, self.member_id))
 
     def _count_pre_votes(self) -> None:
         """Campaign with a majority of members whose disks are not new, or with all members.
@@ -522,7 +535,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         member. The first leader of a new cluster is elected in this way, because all its disks are
         new.
         """
-        own = msg.PreVoteGranted(self._pre_term, self._wal.fresh, self._unchecked)
+        own = msg.PreVoteGranted(self._pre_term, self._wal.fresh, self._awaits_rollback_check)
         solid = [one for one in (*self._pre_votes.values(), own) if not one.fresh]
         others = self._other_voters
         half = (len(others) + 1) / 2
@@ -535,11 +548,11 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._pre_votes = {}
             self._campaign = True
             self._election_deadline = float("-inf")
-            self._owner.wake()
+            self._owner.schedule_tick()
 
     def _on_stale_term(self, term: int) -> None:
         if term > self.term:
-            self._follow_nobody(term)
+            self._become_leaderless_follower(term)
             self._postpone_campaign()
 
     def _postpone_campaign(self) -> None:
@@ -555,7 +568,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if known and 0 < self.term == self._wal.term_at(self.commit):
             self._wal.become_voter()
 
-    def _let_campaign(self) -> None:
+    def _set_election_deadline(self) -> None:
         """Set the election deadline: never for a learner, at once for the only voter."""
         deadline = self._election_deadline
         if not self._voter:
@@ -567,23 +580,25 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         alone = not self._other_voters
-        if not self._voter or (self._wal.fresh and (alone or self._outdated(self.known))):
+        if not self._voter or (
+            self._wal.fresh and (alone or self._lacks_original_voter(self.known_member_ids))
+        ):
             # An old configuration in the log may name this member as the only voter.
             self._election_deadline = float("inf")
         elif self._election_deadline == float("inf"):
-            self._let_campaign()
+            self._set_election_deadline()
         elif (
             not self.is_leader
             and not alone
             and not self._campaign
-            and not self._transferring
+            and not self._is_transfer_target
             and self._election_deadline <= loop_time()
         ):
-            self._ask_before_campaign()
+            self._start_pre_vote()
         self._campaign = False
         super()._onTick(timeToWait)
 
-    def _outdated(self, known: Iterable[int]) -> bool:
+    def _lacks_original_voter(self, known: Iterable[int]) -> bool:
         """Whether the member ids `known` lack a voter that existed when this member joined.
 
         Such a configuration is old, so even a unanimous vote of its members proves nothing.
@@ -597,26 +612,28 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self._voter:
             return
         self._unanimous = self._wal.fresh
-        self._to_syncobj(node, {"type": "timeout_now", "term": term})
+        self._deliver_to_syncobj(node, {"type": "timeout_now", "term": term})
 
     # ---- follower
 
     def acknowledge_snapshot(self, member: str, next_index: int) -> None:
         """Acknowledge an installed snapshot, so the leader continues at `next_index`."""
         self._queue_ack(Member(member), next_index, success=True, reset=False)
-        self._owner.wake()
+        self._owner.schedule_tick()
 
-    def _current(self, node: Member, term: int) -> bool:
+    def _accept_term(self, node: Member, term: int) -> bool:
         """Tell whether a leader's `term` is not stale; if it is, reply with `StaleTerm`."""
         if term < self.term:
             self._send(node, msg.StaleTerm(self.term))
             return False
         return True
 
-    def _heard(self, node: Member, term: int, read: int, commit: int) -> None:
+    def _record_leader_contact(self, node: Member, term: int, read: int, commit: int) -> None:
         """Record contact with the leader `node`: its term, commit index and ReadIndex round."""
         newer = term > self.term
-        self._to_syncobj(node, {"type": "append_entries", "term": term, "commit_index": commit})
+        self._deliver_to_syncobj(
+            node, {"type": "append_entries", "term": term, "commit_index": commit}
+        )
         if newer and self._wal.fresh:
             # A vote given in this term before the disk was lost must not be given again.
             self._set_term(term, vote=node.id)
@@ -624,30 +641,32 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._heard_read = max(self._heard_read, (term, read))
 
     def _on_append(self, node: Member, message: msg.Append) -> None:
-        if not self._current(node, message.term):
+        if not self._accept_term(node, message.term):
             return
-        self._check_history(node, message)
+        self._detect_log_divergence(node, message)
         entries = message.entries
-        decision = match(
+        decision = match_entries(
             self._wal,
             commit=self.commit,
-            last=self.last,
+            last=self.last_index,
             prev_index=message.prev_index,
             prev_term=message.prev_term,
             terms=[entry[2] for entry in entries],
         )
         match decision:
-            case Reject(next_index):
-                self._heard(node, message.term, message.read, self.commit)
+            case RejectEntries(next_index):
+                self._record_leader_contact(node, message.term, message.read, self.commit)
                 self._queue_ack(node, next_index, success=False, reset=True)
-            case Matched(index):
-                self._heard(node, message.term, message.read, min(message.commit, index))
+            case AlreadyMatched(index):
+                self._record_leader_contact(
+                    node, message.term, message.read, min(message.commit, index)
+                )
                 self._queue_ack(node, index + 1, success=True, reset=False)
-            case Append(prev_index, prev_term, skip):
+            case AppendMissing(prev_index, prev_term, skip):
                 if prev_index < self.commit:
                     raise AssertionError(f"cut at {prev_index}, committed up to {self.commit}")
-                self._heard(node, message.term, message.read, self.commit)
-                self._to_syncobj(
+                self._record_leader_contact(node, message.term, message.read, self.commit)
+                self._deliver_to_syncobj(
                     node,
                     {
                         "type": "append_entries",
@@ -658,17 +677,21 @@ class RaftCore(SyncObjMember, Generic[R]):
                         "entries": entries[skip:],
                     },
                 )
-        if not self._caught_up and self.commit >= message.commit and self.last >= message.held:
+        if (
+            not self._caught_up
+            and self.commit >= message.commit
+            and self.last_index >= message.held
+        ):
             self._caught_up = self._wal.term_at(self.commit) == self.term
 
     def _on_snapshot_traffic(
         self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk
     ) -> None:
-        if not self._current(node, message.term):
+        if not self._accept_term(node, message.term):
             return
-        self._check_history(node, message)
+        self._detect_log_divergence(node, message)
         # The message compares no log, so it commits nothing.
-        self._heard(node, message.term, message.read, self.commit)
+        self._record_leader_contact(node, message.term, message.read, self.commit)
         if isinstance(message, msg.SnapshotChunk):
             self._owner.receive_snapshot(str(node.id), message)
         else:
@@ -702,25 +725,25 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     # ---- leader
 
-    def _take_ack(self, node: Member, ack: msg.Ack) -> None:
+    def _process_ack(self, node: Member, ack: msg.Ack) -> None:
         if ack.term > self.term:
             self._on_stale_term(ack.term)
             return
         if ack.term != self.term or not self.is_leader:
             return
         if not ack.fresh:  # a new disk may have forgotten a later term
-            self._confirm(node, ack.read)
+            self._confirm_read_round(node, ack.read)
         next_index = self._next_index
         match_index = self._match_index
         if ack.reset:  # below the match index if its disk is new, or went back
             match_index[node] = min(match_index[node], ack.next_index - 1)
         before = next_index[node]
         lowest = match_index[node] + 1
-        self._to_syncobj(
+        self._deliver_to_syncobj(
             node,
             {
                 "type": "next_node_idx",
-                "next_node_idx": max(lowest, min(ack.next_index, self.last + 1)),
+                "next_node_idx": max(lowest, min(ack.next_index, self.last_index + 1)),
                 "reset": ack.reset,
                 "success": ack.success,
             },
@@ -730,25 +753,25 @@ class RaftCore(SyncObjMember, Generic[R]):
         elif ack.success:
             # PySyncObj goes back to what was acknowledged and sends again what is in flight.
             next_index[node] = max(before, next_index[node])
-            self._transfers.reached(str(node.id), ack.next_index - 1)
+            self._transfers.finish_if_caught_up(str(node.id), ack.next_index - 1)
 
     def _on_snapshot_ack(self, node: Member, ack: msg.SnapshotAck) -> None:
         if ack.term != self.term or not self.is_leader or str(node.id) not in self._peers:
             return
         if not ack.fresh:
-            self._confirm(node, ack.read)
+            self._confirm_read_round(node, ack.read)
         now = loop_time()
         self._last_response[node] = now
         if ack.offset == msg.DAMAGED:
-            self._owner.doubt_snapshot(ack.index, ack.snapshot_term)
-        if self._transfers.acknowledged(str(node.id), ack, now):
+            self._owner.verify_snapshot(ack.index, ack.snapshot_term)
+        if self._transfers.record_ack(str(node.id), ack, now):
             self._send_snapshot(node)
 
-    def _confirm(self, node: Member, read: int) -> None:
+    def _confirm_read_round(self, node: Member, read: int) -> None:
         if read > self._confirmed.get(node, 0):
             self._confirmed[node] = read
 
-    def outgoing(self, node: Member, message: dict[str, Any]) -> None:
+    def handle_outgoing(self, node: Member, message: dict[str, Any]) -> None:
         """Translate a message that PySyncObj wants to send into Wherry's format, and send it."""
         kind = message["type"]
         if kind == "next_node_idx":
@@ -759,14 +782,14 @@ class RaftCore(SyncObjMember, Generic[R]):
                 reset=message["reset"],
             )
         elif kind == "request_vote":
-            self._settle_id(message["last_log_index"], message["last_log_term"])
+            self._adopt_initial_id(message["last_log_index"], message["last_log_term"])
             self._wal.sync()
             term, index = message["term"], message["last_log_index"]
-            known = self.known if self._unanimous else ()
+            known = self.known_member_ids if self._unanimous else ()
             last_term = message["last_log_term"]
             self._send(node, msg.RequestVote(term, index, last_term, self._unanimous, known))
         elif kind == "response_vote":  # this disk now belongs to the member
-            self._settle_id(*self._candidate_log)
+            self._adopt_initial_id(*self._candidate_log)
             self._wal.sync()
             self._send(node, msg.Vote(message["term"]))
         else:
@@ -774,9 +797,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _send_entries(self, node: Member) -> None:
         """Send new entries to a follower; nextIndex moves past those that are under way."""
-        next_index, held = self._next_index[node], self._held_by(node)
+        next_index, held = self._next_index[node], self._highest_index_held(node)
         while True:
-            entries = self._batch(next_index)
+            entries = self._entry_batch(next_index)
             prev_term = self._wal.term_at(next_index - 1)
             if prev_term is None:
                 raise AssertionError(f"nextIndex of {node.id} is {next_index}: not in the log")
@@ -789,16 +812,16 @@ class RaftCore(SyncObjMember, Generic[R]):
                 prev_term,
                 entries,
                 held,
-                0 if self._match_index[node] else checksum(prev),
+                0 if self._match_index[node] else entry_checksum(prev),
             )
             sent = self._owner.send_message(str(node.id), append)
             if not sent or not entries:
                 return
             next_index = self._next_index[node] = entries[-1][1] + 1
-            if next_index > self.last:
+            if next_index > self.last_index:
                 return
 
-    def _batch(self, start: int) -> list[Entry]:
+    def _entry_batch(self, start: int) -> list[Entry]:
         entries = self._wal.entries
         first = start - entries[0][1]
         size, count = 0, 0
@@ -810,7 +833,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _send_snapshot(self, node: Member) -> None:
         chunk = self._transfers.next_chunk(str(node.id), self.term, self._read_number, loop_time())
         message = chunk or msg.Heartbeat(self.term, self._read_number)
-        self._send(node, msgspec.structs.replace(message, held=self._held_by(node)))
+        self._send(node, msgspec.structs.replace(message, held=self._highest_index_held(node)))
 
     def _send_appends(self) -> None:
         """Send entries, a piece of a snapshot, or a heartbeat to every member.
@@ -820,7 +843,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._heartbeat_at = loop_time() + self._config.heartbeat_s
         first = self._wal.entries[0][1]
         for node in self._peers.values():
-            if node not in self._connected:
+            if node not in self._connected_members:
                 self._transfers.stop(str(node.id))
             elif self._next_index[node] > first:
                 self._send_entries(node)
@@ -838,43 +861,45 @@ class RaftCore(SyncObjMember, Generic[R]):
             return self._wal.member_id
         if self._wal.fresh:
             return self._wal.spare
-        own = self.configuration.named(self._config.name)
+        own = self.configuration.find_by_name(self._config.name)
         return own.id if own is not None else 0
 
     @property
-    def known(self) -> tuple[int, ...]:
+    def known_member_ids(self) -> tuple[int, ...]:
         now = self.configuration
         return (*(one.id for one in now.voters), *now.removed)
 
     @property
-    def spare(self) -> bool:
+    def has_quorum_without_self(self) -> bool:
         """Whether the reachable voters would be a majority without this member."""
         active, voters = self.progress.active, self.configuration.voters
         others = [one for one in voters if one.key != self._config.name]
         if self.is_leader:
             up = [one for one in others if one.id in active]
         else:  # followers say nothing to each other
-            up = [one for one in others if self._peers.get(one.key) in self._connected]
+            up = [one for one in others if self._peers.get(one.key) in self._connected_members]
         return len(up) > len(voters) // 2
 
     @property
-    def progress(self) -> Progress:
+    def progress(self) -> ReplicationProgress:
         """Return which members are up and how far their logs match, as this leader knows it."""
         recent = loop_time() - self._config.election_max_s
         ids = {one.key: one.id for one in self.configuration.members}
         active = {
             ids[name]
             for name, node in self._peers.items()
-            if node in self._connected
+            if node in self._connected_members
             and self._last_response.get(node, 0.0) > recent
             and self._spoken.get(name) == ids[name]
         }
         matched = {ids[name]: self._match_index.get(node, 0) for name, node in self._peers.items()}
         own = ids.get(self._config.name, 0)
         unsure = {ids[name] for name, node in self._peers.items() if node in self._unsure}
-        return Progress(active | {own}, matched | {own: self.last}, self.last, unsure)
+        return ReplicationProgress(
+            active | {own}, matched | {own: self.last_index}, self.last_index, unsure
+        )
 
-    def needed_without(self, room: msg.Room) -> tuple[str, ...]:
+    def full_disk_voters_needed(self, room: msg.DiskSpaceLevel) -> tuple[str, ...]:
         """Return the voters whose disk is at least as full as `room`, if the quorum needs one.
 
         Return () on a follower, or if the other active voters are a majority without them.
@@ -885,42 +910,46 @@ class RaftCore(SyncObjMember, Generic[R]):
         rooms = {str(node.id): said for node, said in self._rooms.items()}
         rooms[self._config.name] = self.room
         up = [one.key for one in voters if one.id in active]
-        full = tuple(sorted(name for name in up if rooms.get(name, msg.Room.ENOUGH) >= room))
+        full = tuple(
+            sorted(name for name in up if rooms.get(name, msg.DiskSpaceLevel.ENOUGH) >= room)
+        )
         return full if len(up) - len(full) <= len(voters) // 2 else ()
 
     @property
-    def catching_up(self) -> tuple[str, ...]:
+    def members_catching_up(self) -> tuple[str, ...]:
         """Return the members that do not count for the majority because their disk is new or rolled back."""
         now = self.configuration
         if not self.is_leader:
             behind = (self._wal.fresh and self.term) or self.member_id in now.returning
             return (self._config.name,) if behind else ()
-        return self.progress.catching_up(now)
+        return self.progress.members_catching_up(now)
 
-    def check_change(self, asked: Change, new_id: int) -> Configuration | MemberError | Lost:
+    def check_change(
+        self, asked: Change, new_id: int
+    ) -> MemberConfiguration | MemberError | NoResult:
         """Return the configuration after a change, or why it cannot be made now."""
         if not self.is_leader:
-            return Lost.NOT_LEADER
+            return NoResult.NOT_LEADER
         if self._in_force[0] > self.commit or self.commit < self._noop_index:
-            return Lost.BUSY
-        return change(self.configuration, asked, new_id, self.progress)
+            return NoResult.BUSY
+        return apply_change(self.configuration, asked, new_id, self.progress)
 
     def change_members(self, asked: Change, new_id: int, reply: MembersReply) -> None:
         """Change the configuration; `reply` gets the members once that is committed."""
         wanted = self.check_change(asked, new_id)
-        if not isinstance(wanted, Configuration):
+        if not isinstance(wanted, MemberConfiguration):
             reply(wanted)
             return
-        own = wanted.named(self._config.name)
+        own = wanted.find_by_name(self._config.name)
         if own is None or own.learner:
             reply(UNHEALTHY)
             return
-        index = self.last + 1
+        index = self.last_index + 1
         self._wal.append(CONFIGURATION + encode(wanted), index, self.term)
         self._changing = (index, self.term, reply)
-        self._adopt()
+        self._adopt_latest_configuration()
         self._heartbeat_at = 0.0
-        self._owner.wake()
+        self._owner.schedule_tick()
 
     def configuration_at(self, index: int) -> tuple[int, bytes]:
         """Return the membership in force at log `index`, as (its entry's index, its encoding)."""
@@ -931,12 +960,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         """Adopt a snapshot's membership; `payload` is empty in snapshots of old releases."""
         if payload:
             self._base = (index, payload)
-        self._agree(decode(self._base[1]))
-        self._adopt()
+        self._commit_membership(decode(self._base[1]))
+        self._adopt_latest_configuration()
 
     # ---- acting on it
 
-    def _adopt(self) -> None:
+    def _adopt_latest_configuration(self) -> None:
         """Put the log's newest membership configuration into force, committed or not."""
         held = self._wal.configurations
         newest = held[-1] if held and held[-1][0] > self._base[0] else self._base
@@ -946,23 +975,23 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._in_force = newest
         self.configuration = now = decode(newest[1])
         me = self._config.name
-        own = now.named(me)
+        own = now.find_by_name(me)
         self._voter = own is not None and not own.learner
         others = [one for one in now.members if one.key != me]
-        gone = [node for name, node in self._peers.items() if now.named(name) is None]
+        gone = [node for name, node in self._peers.items() if now.find_by_name(name) is None]
         changed = {one.key for one in others if before.get(one.key) != one.id}
         self._peers = {one.key: Member(one.key) for one in sorted(others, key=lambda o: o.key)}
         self._other_voters = {self._peers[one.key] for one in others if not one.learner}
         for node in gone:
-            self._forget(node)
+            self._forget_peer(node)
         for name, node in self._peers.items():
             if name in changed or node not in self._next_index:
-                self._forget(node)
-                self._begin_with(node)
-        self._let_campaign()
+                self._forget_peer(node)
+                self._init_peer_progress(node)
+        self._set_election_deadline()
         self._owner.members_changed(now)
 
-    def _forget(self, node: Member) -> None:
+    def _forget_peer(self, node: Member) -> None:
         self._next_index.pop(node, None)
         self._match_index.pop(node, None)
         self._last_response.pop(node, None)
@@ -972,20 +1001,20 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._rooms.pop(node, None)
         self._transfers.stop(str(node.id))
 
-    def _begin_with(self, node: Member) -> None:
-        self._next_index[node] = self.last + 1
+    def _init_peer_progress(self, node: Member) -> None:
+        self._next_index[node] = self.last_index + 1
         self._match_index[node] = 0
         self._last_response[node] = loop_time()
 
-    def _agree(self, configuration: Configuration) -> None:
+    def _commit_membership(self, configuration: MemberConfiguration) -> None:
         """Record a committed membership; a member with a new disk learns its id from it."""
         self.agreed = configuration
-        own = configuration.named(self._config.name)
+        own = configuration.find_by_name(self._config.name)
         if own is not None and own.id == self._wal.spare and self._wal.fresh:
-            self._wal.identify(own.id)
+            self._wal.set_member_id(own.id)
 
     def _apply_configuration(self, index: int, term: int, payload: bytes) -> None:
-        self._agree(decode(payload))
+        self._commit_membership(decode(payload))
         log.info(
             "members",
             extra={
@@ -997,39 +1026,41 @@ class RaftCore(SyncObjMember, Generic[R]):
         if self._changing is not None and self._changing[0] == index:
             _, asked_in, reply = self._changing
             self._changing = None
-            reply(self.agreed.members if asked_in == term else Lost.UNKNOWN)
+            reply(self.agreed.members if asked_in == term else NoResult.UNKNOWN)
         if self._wal.member_id in self.agreed.removed:
-            self._leave(replaced=self._replaced(self._config.name))
+            self._on_own_removal(replaced=self._is_still_member(self._config.name))
 
-    def _drop_change(self) -> None:
+    def _abort_pending_change(self) -> None:
         """Answer a pending membership change with UNKNOWN, as the next leader may commit it."""
         if self._changing is not None:
             reply, self._changing = self._changing[2], None
-            reply(Lost.UNKNOWN)
+            reply(NoResult.UNKNOWN)
         self._wiped = {}
 
-    def _before_leading(self) -> None:
+    def _reset_leader_state(self) -> None:
         self._spoken = {}
         self._unsure = set()
         self._caught_up = True
         for node in self._peers.values():
-            self._begin_with(node)  # PySyncObj does this for voters only
-        own = self.configuration.named(self._config.name)
+            self._init_peer_progress(node)  # PySyncObj does this for voters only
+        own = self.configuration.find_by_name(self._config.name)
         if not self._wal.member_id and own is not None:
-            self._wal.identify(own.id)  # all voted for it: no member has more entries
+            self._wal.set_member_id(own.id)  # all voted for it: no member has more entries
 
-    def _settle_id(self, last_index: int, last_term: int) -> None:
+    def _adopt_initial_id(self, last_index: int, last_term: int) -> None:
         """Adopt the member id that follows from the flags, unless another member's log has entries.
 
         Then an older disk of this member may have had that id, and the leader must give a new one.
         """
         entries = self._wal.entries
         begins = len(entries) == 1 and entries[0][1:] == (last_index, last_term)
-        own = self.configuration.named(self._config.name)
+        own = self.configuration.find_by_name(self._config.name)
         if not self._wal.member_id and own is not None and (begins or not self._wal.fresh):
-            self._wal.identify(own.id)
+            self._wal.set_member_id(own.id)
 
-    def _on_word(self, node: Member, message: msg.StaleTerm | msg.TimeoutNow | msg.Removed) -> None:
+    def _on_control_message(
+        self, node: Member, message: msg.StaleTerm | msg.TimeoutNow | msg.Removed
+    ) -> None:
         match message:
             case msg.StaleTerm(term):
                 self._on_stale_term(term)
@@ -1037,43 +1068,45 @@ class RaftCore(SyncObjMember, Generic[R]):
                 self._on_timeout_now(node, term)
             case msg.Removed(number, replaced):
                 if number == self.member_id:
-                    self._leave(replaced=replaced)
+                    self._on_own_removal(replaced=replaced)
 
-    def _tell_removed(self, node: Member, number: int) -> bool:
+    def _notify_if_removed(self, node: Member, number: int) -> bool:
         """Send `Removed` to `node` if id `number`'s removal is committed; return whether so."""
         removed = number in self.agreed.removed
         if removed:
-            self._send(node, msg.Removed(number, self._replaced(str(node.id))))
+            self._send(node, msg.Removed(number, self._is_still_member(str(node.id))))
         return removed
 
-    def _replaced(self, name: str) -> bool:
+    def _is_still_member(self, name: str) -> bool:
         """Whether the member of this name still belongs to the cluster, possibly under a new id."""
-        member = self.agreed.named(name)
-        return member is not None and self.agreed.replaceable(member)
+        member = self.agreed.find_by_name(name)
+        return member is not None and self.agreed.is_replaceable(member)
 
-    def _leave(self, *, replaced: bool) -> None:
+    def _on_own_removal(self, *, replaced: bool) -> None:
         """React to this member's removal: catch up under a new id if `replaced`, else stop."""
         if replaced and not self.is_leader:
-            self._become_fresh("its member id was replaced since", self._rng.getrandbits(63) | 1)
+            self._mark_disk_rolled_back(
+                "its member id was replaced since", self._rng.getrandbits(63) | 1
+            )
         else:
-            self._owner.removed()
+            self._owner.on_removed()
 
     # ---- disks that went back
 
-    def _held_by(self, node: Member) -> int:
+    def _highest_index_held(self, node: Member) -> int:
         """Return the highest log index that a member is known to have reached."""
         name, matched = str(node.id), self._match_index[node]
-        self._note_held(name, min(matched, self.commit))
+        self._record_index_held(name, min(matched, self.commit))
         return max(matched, self._held[name])
 
-    def _note_held(self, name: str, committed: int) -> None:
+    def _record_index_held(self, name: str, committed: int) -> None:
         """Record that the member `name` has held the log up to the index `committed`.
 
         Unlike a match index, this knowledge outlasts terms.
         """
         self._held[name] = max(self._held.get(name, 0), committed)
 
-    def _check_history(
+    def _detect_log_divergence(
         self, node: Member, message: msg.Append | msg.Heartbeat | msg.SnapshotChunk
     ) -> None:
         """Compare this member's log with the leader's message, to detect rollback or divergence.
@@ -1082,9 +1115,11 @@ class RaftCore(SyncObjMember, Generic[R]):
             DivergedError: this member has committed what the leader does not have.
         """
         if self.is_leader and not self._other_voters:  # older releases do not introduce themselves
-            raise outlived(self._config.name, self._config.cluster, node.id, self._in_force[1])
+            raise cluster_moved_on_error(
+                self._config.name, self._config.cluster, node.id, self._in_force[1]
+            )
         if isinstance(message, msg.Append):
-            index = contradicts(self._wal.entries, self.commit, message)
+            index = first_conflict_index(self._wal.entries, self.commit, message)
             if index is not None:
                 raise DivergedError(
                     f"the log of {self._config.name} differs at entry {index} from that of the "
@@ -1092,13 +1127,15 @@ class RaftCore(SyncObjMember, Generic[R]):
                     self._config.cluster,
                     self.committed_members or self._base[1],
                 )
-            self._note_held(str(node.id), message.commit)
-        if self.last < message.held and not self._wal.fresh:
-            self._become_fresh(f"its log ends at entry {self.last}, and had reached {message.held}")
+            self._record_index_held(str(node.id), message.commit)
+        if self.last_index < message.held and not self._wal.fresh:
+            self._mark_disk_rolled_back(
+                f"its log ends at entry {self.last_index}, and had reached {message.held}"
+            )
 
-    def _become_fresh(self, why: str, new_id: int = 0) -> None:
+    def _mark_disk_rolled_back(self, why: str, new_id: int = 0) -> None:
         log.warning("this member's directory is an older copy: %s; it catches up", why)
-        self._wal.become_fresh(new_id)
+        self._wal.mark_data_lost(new_id)
         self._caught_up = False
         self._acks = {}
         self._pre_term, self._pre_votes = 0, {}
@@ -1110,7 +1147,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         index, payload = self.configuration_at(max(self.commit, self._in_force[0] - 1))
         return payload if index else b""
 
-    def introduced(self, name: str, committed_members: bytes) -> None:
+    def check_peer_membership(self, name: str, committed_members: bytes) -> None:
         """Check a connecting member's committed membership for changes that this log lacks.
 
         Raises:
@@ -1119,28 +1156,32 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not (committed_members and self._voter) or self._other_voters or self._wal.fresh:
             return
         theirs = decode(committed_members)
-        if theirs.named(self._config.name) is not None and lacks(self.configuration, theirs):
-            raise outlived(self._config.name, self._config.cluster, name, committed_members)
+        if theirs.find_by_name(self._config.name) is not None and lacks_membership_change(
+            self.configuration, theirs
+        ):
+            raise cluster_moved_on_error(
+                self._config.name, self._config.cluster, name, committed_members
+            )
 
     # ---- members whose disk is new
 
     def _on_ack(self, node: Member, ack: msg.Ack) -> None:
-        member = self.configuration.named(str(node.id))
+        member = self.configuration.find_by_name(str(node.id))
         if member is None:
             return
         if self.is_leader and ack.term == self.term:
             if ack.id not in (0, member.id):
                 if not ack.fresh or ack.id in self.configuration.removed:  # or it was replaced
-                    self._tell_removed(node, ack.id)
+                    self._notify_if_removed(node, ack.id)
                     return
-                if self.configuration.replaceable(member):
+                if self.configuration.is_replaceable(member):
                     self._wiped[member.key] = ack.id
             self._spoken[member.key] = ack.id or member.id
             self._rooms[node] = ack.room
             (self._unsure.add if ack.fresh else self._unsure.discard)(node)
-        self._take_ack(node, ack)
+        self._process_ack(node, ack)
 
-    def _mend(self) -> None:
+    def _replace_and_promote_members(self) -> None:
         """Replace members with new disks by learners, and promote learners that have caught up."""
         learners = self.configuration.returning
         if not (learners or self._wiped) or not self.is_leader or loop_time() < self._look_again_at:
@@ -1148,14 +1189,18 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._look_again_at = loop_time() + _LOOK_S
         asked: list[tuple[Change, int]] = [(PromoteMember(one), 0) for one in learners]
         for name, new_id in sorted(self._wiped.items()):
-            member = self.configuration.named(name)
+            member = self.configuration.find_by_name(name)
             now = self.configuration
-            if member is None or new_id in (member.id, *now.removed) or not now.replaceable(member):
+            if (
+                member is None
+                or new_id in (member.id, *now.removed)
+                or not now.is_replaceable(member)
+            ):
                 del self._wiped[name]
             else:
                 asked.append((ReplaceMember(member.id), new_id))
         for wanted, new_id in asked:
-            if isinstance(self.check_change(wanted, new_id), Configuration):
+            if isinstance(self.check_change(wanted, new_id), MemberConfiguration):
                 log.info(
                     "a member has a new disk", extra={"change": str(wanted), "id": f"{new_id:x}"}
                 )
@@ -1180,15 +1225,15 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._send_appends()
         self._finish_reads()
         if appended and self._other_voters:
-            self._owner.wake_after_sending()
+            self._owner.tick_after_sending()
         elif appended or (self._commands and not self._successor):
             self._wal.sync()
-            self._owner.wake()
+            self._owner.schedule_tick()
 
     def _append_queued(self) -> int:
         if self._successor is not None:
             return 0
-        index, term, size, count = self.last, self.term, 0, 0
+        index, term, size, count = self.last_index, self.term, 0, 0
         while self._commands and count < _MAX_BATCH and size < _MAX_BATCH_BYTES:
             command, reply = self._commands.popleft()
             count += 1
@@ -1208,19 +1253,19 @@ class RaftCore(SyncObjMember, Generic[R]):
             waiting = self._waiting.pop(index, None)
             kind = command[:1]
             if kind == COMMAND:
-                result: R | Lost = self._owner.apply(command[1:])
+                result: R | NoResult = self._owner.apply(command[1:])
             elif kind == NOOP:
-                result = Lost.UNKNOWN
+                result = NoResult.UNKNOWN
             elif kind == CONFIGURATION:
-                result = Lost.UNKNOWN
+                result = NoResult.UNKNOWN
                 self._apply_configuration(index, term, command[1:])
             else:
                 raise AssertionError(f"entry {index} has a command of type {kind!r}")
             self.applied = index
             if waiting is not None:
-                waiting[1](result if waiting[0] == term else Lost.UNKNOWN)
+                waiting[1](result if waiting[0] == term else NoResult.UNKNOWN)
         if self.applied < commit:
-            self._owner.wake()
+            self._owner.schedule_tick()
 
     # ---- reads
 
@@ -1229,7 +1274,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self._reads or self.commit < self._noop_index:
             return False
         self._read_number += 1
-        self._confirming.append(_Read(self._read_number, self.commit, self._reads))
+        self._confirming.append(_ReadIndexBatch(self._read_number, self.commit, self._reads))
         self._reads = []
         return True
 

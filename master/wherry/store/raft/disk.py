@@ -1,6 +1,6 @@
 """The file operations that the Raft log and snapshots need: append, sync, atomic replace.
 
-`Directory` is the real thing. The simulator has one that forgets, at a crash, what was not
+`DirectoryDisk` is the real thing. The simulator has one that forgets, at a crash, what was not
 synced, and that can tear the last write.
 """
 
@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 from wherry.api.errors import ConfigError
 from wherry.process.files import sync_directory
-from wherry.system.files import drop_cached, reserve, sync_data
+from wherry.system.files import drop_cached, preallocate, sync_data
 
 T = TypeVar("T")
 _AHEAD_BYTES: Final = 256 << 10
@@ -41,7 +41,7 @@ class DiskError(ConfigError, OSError):
 
 
 @contextlib.contextmanager
-def _final(doing: str, path: Path) -> Iterator[None]:
+def _as_disk_error(doing: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -71,10 +71,10 @@ class DiskFile(Protocol):
         ...
 
 
-class Reader(Protocol):
+class DiskReader(Protocol):
     """The files of one flat directory, for reading."""
 
-    def names(self) -> list[str]:
+    def file_names(self) -> list[str]:
         """Return the names of all files, sorted."""
         ...
 
@@ -87,14 +87,14 @@ class Reader(Protocol):
         ...
 
 
-class Disk(Reader, Protocol):
+class Disk(DiskReader, Protocol):
     """A flat, writable data directory; creates, renames and deletes are durable on return."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
         """Create or replace an empty file, which gets its name only once its space is reserved."""
         ...
 
-    def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
+    def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
         """Open for appending at `end`: later bytes are discarded, earlier bytes are made durable."""
         ...
 
@@ -106,7 +106,7 @@ class Disk(Reader, Protocol):
         """Remove a file."""
         ...
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run_blocking(self, call: Callable[[], T]) -> T:
         """Run a slow blocking `call`, such as a checksum or a large fsync, off the event loop."""
         ...
 
@@ -115,7 +115,7 @@ class Disk(Reader, Protocol):
         ...
 
 
-class _File:
+class _PreallocatedFile:
     """An append-only file whose space is preallocated up to `reserved` bytes.
 
     Space that is taken and was never written costs fdatasync a transaction of the file
@@ -138,14 +138,14 @@ class _File:
                 self._written += max(0, min(_AHEAD_BYTES, self._reserved - self._position))
             data += bytes(self._written - self._position)
         view = memoryview(data)
-        with _final("write", self._path):
+        with _as_disk_error("write", self._path):
             while view:
                 written = os.pwrite(self._fd, view, start)
                 start += written
                 view = view[written:]
 
     def sync(self) -> None:
-        with _final("fdatasync", self._path):
+        with _as_disk_error("fdatasync", self._path):
             sync_data(self._fd)
 
     def close(self) -> None:
@@ -154,7 +154,7 @@ class _File:
             self._fd = -1
 
 
-class Directory:
+class DirectoryDisk:
     """The real `Disk`: a data directory, locked with flock against other store processes."""
 
     def __init__(self, path: Path) -> None:
@@ -171,7 +171,7 @@ class Directory:
             os.close(self._lock)
             raise ConfigError(f"{path} is in use by another store process") from error
 
-    def names(self) -> list[str]:
+    def file_names(self) -> list[str]:
         return sorted(entry.name for entry in self.path.iterdir() if entry.name != "LOCK")
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -189,7 +189,7 @@ class Directory:
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         path = self.path / name
         unfinished = self.path / f"{name}.new" if reserve_bytes else path
-        with _final("create", path):
+        with _as_disk_error("create", path):
             fd = os.open(unfinished, flags, 0o600)
             try:
                 self._reserve(fd, reserve_bytes)
@@ -200,36 +200,36 @@ class Directory:
                 unfinished.unlink()
                 raise
             sync_directory(self.path)
-        return _File(path, fd, 0, reserve_bytes)
+        return _PreallocatedFile(path, fd, 0, reserve_bytes)
 
-    def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
+    def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
         path = self.path / name
-        with _final("open", path):
+        with _as_disk_error("open", path):
             fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             # An old torn record must not come to life behind new ones. Truncating would give up
             # the reserved space, which a full disk does not give back.
             rest = os.pread(fd, max(0, os.fstat(fd).st_size - end), end)
-            _File(path, fd, end, 0).append(bytes(written_end(rest)))
+            _PreallocatedFile(path, fd, end, 0).append(bytes(length_without_padding(rest)))
             self._reserve(fd, max(end, reserve_bytes))
             os.fsync(fd)  # what a killed process wrote may still be in the page cache only
-        return _File(path, fd, end, reserve_bytes)
+        return _PreallocatedFile(path, fd, end, reserve_bytes)
 
     @staticmethod
     def _reserve(fd: int, size: int) -> None:
         if size:
-            reserve(fd, size)
+            preallocate(fd, size)
 
     def replace(self, name: str, new_name: str) -> None:
-        with _final("rename", self.path / name):
+        with _as_disk_error("rename", self.path / name):
             (self.path / name).replace(self.path / new_name)
             sync_directory(self.path)
 
     def delete(self, name: str) -> None:
-        with _final("delete", self.path / name):
+        with _as_disk_error("delete", self.path / name):
             (self.path / name).unlink(missing_ok=True)
             sync_directory(self.path)
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run_blocking(self, call: Callable[[], T]) -> T:
         return await asyncio.to_thread(call)
 
     def free_bytes(self) -> int:
@@ -243,7 +243,7 @@ class Directory:
             os.close(self._lock)
 
 
-def written_end(data: bytes) -> int:
+def length_without_padding(data: bytes) -> int:
     """Return the length of `data` without its trailing zeros.
 
     Most of a 64 MB segment is zeros, and `rstrip` would look at each of them by itself.

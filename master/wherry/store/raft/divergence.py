@@ -7,10 +7,10 @@ and in two situations a member then commits entries that its cluster does not ha
   Terms and indexes prove nothing here, because both histories count on from the same place. Member
   ids do: they are never used twice, so a committed configuration only ever adds to what is known.
   An only voter takes part in every commit, so it knows every committed configuration, unless its
-  disk went back (`lacks`).
+  disk went back (`lacks_membership_change`).
 * The member with the older copy and one that was behind elected a leader, while the only member with
   the newest entries was down. That one finds the leader's log in conflict with entries that it has
-  committed (`contradicts`).
+  committed (`first_conflict_index`).
 
 Applied entries cannot be taken back, so the member stops with `DivergedError`. Its directory is kept
 under another name, and it returns as a member with a new disk (`tools/diverged.py`).
@@ -20,7 +20,7 @@ import zlib
 from collections.abc import Sequence
 
 from wherry.api.errors import ConfigError
-from wherry.store.members.membership import Configuration
+from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.raft.message import Append
 
@@ -39,7 +39,7 @@ class DivergedError(ConfigError):
         self.members = members
 
 
-def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedError:
+def cluster_moved_on_error(name: str, cluster: str, fellow: str, members: bytes) -> DivergedError:
     """Return the `DivergedError` for a sole voter whose cluster has gone on without it.
 
     `fellow` is the member of that cluster whose contact revealed the divergence.
@@ -52,7 +52,7 @@ def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedEr
     )
 
 
-def lacks(own: Configuration, committed: Configuration) -> bool:
+def lacks_membership_change(own: MemberConfiguration, committed: MemberConfiguration) -> bool:
     """Whether the membership `committed` has a change that the membership `own` has never seen."""
     removed = set(own.removed)
     voters = removed | {one.id for one in own.voters}
@@ -62,12 +62,12 @@ def lacks(own: Configuration, committed: Configuration) -> bool:
     )
 
 
-def checksum(entry: Entry) -> int:
+def entry_checksum(entry: Entry) -> int:
     """Return a checksum of a log entry's command; 0 for a no-op, which may stand for a snapshot."""
     return 0 if entry[0] == NOOP else zlib.crc32(entry[0]) | 1
 
 
-def contradicts(log: Sequence[Entry], commit: int, sent: Append) -> int | None:
+def first_conflict_index(log: Sequence[Entry], commit: int, sent: Append) -> int | None:
     """Return the index at which a leader's entries contradict this log, or None.
 
     A leader has every committed entry, and two entries of one index and term are equal. The second
@@ -88,7 +88,7 @@ def contradicts(log: Sequence[Entry], commit: int, sent: Append) -> int | None:
         if held[0] == NOOP:
             continue
         if command is None:
-            if sent.prev_checksum not in (0, checksum(held)):
+            if sent.prev_checksum not in (0, entry_checksum(held)):
                 return index
         elif command != held[0]:
             return index

@@ -3,23 +3,23 @@
 from collections.abc import Callable
 from typing import Protocol
 
-from wherry.store.members.membership import Configuration
-from wherry.store.raft.machine import Joined
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.raft.machine import JoinResult
 from wherry.store.raft.message import Message
 
 
-class Receiver(Protocol):
+class LinkReceiver(Protocol):
     """The callbacks of a link, none of which blocks; `RaftNode` implements them."""
 
-    def connected(self, member: str) -> None:
+    def on_connected(self, member: str) -> None:
         """Called when the outgoing connection to `member` is established."""
         ...
 
-    def disconnected(self, member: str) -> None:
+    def on_disconnected(self, member: str) -> None:
         """Called when the outgoing connection to `member` has ended."""
         ...
 
-    def hung_up(self, member: str) -> None:
+    def on_incoming_closed(self, member: str) -> None:
         """Called when the incoming connection from `member` has ended."""
         ...
 
@@ -28,7 +28,7 @@ class Receiver(Protocol):
         """Return this member's id."""
         ...
 
-    def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
+    def handle_join(self, name: str, peer: str, reply: Callable[[JoinResult | str], None]) -> None:
         """Handle a join request; `reply` gets the id and members, or the reason for refusal."""
         ...
 
@@ -45,14 +45,14 @@ class Receiver(Protocol):
         """Return the newest committed configuration of the log, encoded; empty if there is none."""
         ...
 
-    def introduced(self, member: str, committed_members: bytes) -> bool:
+    def check_peer_membership(self, member: str, committed_members: bytes) -> bool:
         """Check a connecting member's committed membership, before any of its messages.
 
         Return False if this member has stopped, for example because the check showed divergence.
         """
         ...
 
-    def removed(self) -> None:
+    def on_removed(self) -> None:
         """Called when a peer reports that this member was removed from the cluster."""
         ...
 
@@ -64,7 +64,7 @@ class Receiver(Protocol):
 class PeerLink(Protocol):
     """Sends Raft messages to members by name; they may be lost or reordered, never doubled."""
 
-    def follow(self, configuration: Configuration) -> None:
+    def set_peers(self, configuration: MemberConfiguration) -> None:
         """Keep connections to the members of `configuration` from now on."""
         ...
 
@@ -72,6 +72,6 @@ class PeerLink(Protocol):
         """Queue a message for `member`; return False if it had to be dropped. Never blocks."""
         ...
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         """Keep connections to all members, until cancelled."""
         ...

@@ -12,7 +12,7 @@ from wherry.store.raft.wal import SEGMENT_BYTES
 R_co = TypeVar("R_co", covariant=True)
 
 
-class Lost(Enum):
+class NoResult(Enum):
     """Why a command or read got no result from this member; the reason decides how to retry."""
 
     NOT_LEADER = "not leader"  # not proposed: send it to the leader
@@ -20,7 +20,7 @@ class Lost(Enum):
     BUSY = "too many requests"  # not proposed: repeat it later
 
 
-class View(Protocol):
+class FrozenStateView(Protocol):
     """A frozen view of the state, readable in chunks while the state changes."""
 
     def chunks(self) -> Iterator[bytes]:
@@ -40,14 +40,14 @@ class Restorer(Protocol):
         ...
 
 
-class Machine(Protocol[R_co]):
+class StateMachine(Protocol[R_co]):
     """The deterministic state machine that Raft replicates."""
 
     def apply(self, data: bytes) -> R_co:
         """Apply one committed command and return its result; an exception stops the process."""
         ...
 
-    def snapshot(self) -> AbstractContextManager[View]:
+    def snapshot(self) -> AbstractContextManager[FrozenStateView]:
         """Return a context manager that holds a frozen view of the current state."""
         ...
 
@@ -57,7 +57,7 @@ class Machine(Protocol[R_co]):
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinResult:
     """What a member learned on joining: its `id`, and the encoded membership at that time."""
 
     id: int
@@ -95,7 +95,7 @@ class RaftConfig:
     segment_bytes: int = SEGMENT_BYTES
     snapshot_log_bytes: int = 64 << 20
     peers: tuple[str, ...] = ()
-    joined: Joined | None = None
+    joined: JoinResult | None = None
 
     def check(self) -> None:
         """Raise `ConfigError` if the settings cannot work."""

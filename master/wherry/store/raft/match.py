@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 
-class Log(Protocol):
+class FollowerLog(Protocol):
     """The follower's log, as far as matching a leader's entries needs it."""
 
     def term_at(self, index: int) -> int | None:
@@ -24,21 +24,21 @@ class Log(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Reject:
+class RejectEntries:
     """The leader's entries do not match the follower's log; it must resend from `next_index`."""
 
     next_index: int
 
 
 @dataclass(frozen=True, slots=True)
-class Matched:
+class AlreadyMatched:
     """The follower has all entries that were sent; the logs agree up to `index`."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
-class Append:
+class AppendMissing:
     """The follower must append the sent entries from `skip` on, truncating after `prev_index`."""
 
     prev_index: int
@@ -46,29 +46,35 @@ class Append:
     skip: int
 
 
-def match(
-    log: Log, *, commit: int, last: int, prev_index: int, prev_term: int, terms: Sequence[int]
-) -> Reject | Matched | Append:
+def match_entries(
+    log: FollowerLog,
+    *,
+    commit: int,
+    last: int,
+    prev_index: int,
+    prev_term: int,
+    terms: Sequence[int],
+) -> RejectEntries | AlreadyMatched | AppendMissing:
     """Decide how a follower answers AppendEntries: reject, already matched, or append.
 
     `terms` are the terms of the leader's entries after `prev_index`. The follower's log ends at the
     index `last`.
     """
     if prev_index > last:
-        return Reject(last + 1)
+        return RejectEntries(last + 1)
     skip = 0
     if prev_index < commit:
         skip = min(len(terms), commit - prev_index)
         if prev_index + skip < commit:
-            return Matched(commit)
+            return AlreadyMatched(commit)
     elif log.term_at(prev_index) != prev_term:
-        return Reject(commit + 1)
+        return RejectEntries(commit + 1)
     while skip < len(terms) and log.term_at(prev_index + skip + 1) == terms[skip]:
         skip += 1
     matched = prev_index + skip
     if skip == len(terms):
-        return Matched(matched)
+        return AlreadyMatched(matched)
     before = log.term_at(matched)
     if before is None:
         raise AssertionError(f"entry {matched} is committed or matched, and not in the log")
-    return Append(matched, before, skip)
+    return AppendMissing(matched, before, skip)

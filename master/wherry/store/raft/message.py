@@ -15,7 +15,7 @@ from wherry.store.raft.entry import Entry
 MAX_MESSAGE_BYTES = 16 << 20
 
 
-class Room(IntEnum):
+class DiskSpaceLevel(IntEnum):
     """How much free space a member's disk has, as it reports to the leader."""
 
     ENOUGH = 0
@@ -66,7 +66,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Raft's AppendEntries: the entries after (prev_index, prev_term); with none, a heartbeat.
 
     `read` numbers the leader's ReadIndex rounds; acknowledgements return it. `held` is an index
-    that the receiver's log is known to have reached. `prev_checksum` is `divergence.checksum` of the
+    that the receiver's log is known to have reached. `prev_checksum` is `divergence.entry_checksum` of the
     entry at `prev_index`, sent until the receiver has acknowledged something; 0: not given.
     """
 
@@ -105,7 +105,7 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
     reset: bool
     fresh: bool = False
     id: int = 0
-    room: Room = Room.ENOUGH
+    room: DiskSpaceLevel = DiskSpaceLevel.ENOUGH
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=8):

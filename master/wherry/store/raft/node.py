@@ -1,7 +1,7 @@
 """`RaftNode`, one Raft member in an event loop: proposals, reads, membership.
 
 The same code runs in production and in the simulator: loop, link, disk and random source are
-arguments. There is no thread: rounds come when something is due (`Rounds`), and everything that
+arguments. There is no thread: rounds come when something is due (`TickScheduler`), and everything that
 was proposed, acknowledged or received in one turn of the loop is handled together in the next. So a
 batch costs one message for each follower and one fdatasync.
 
@@ -16,16 +16,23 @@ from random import Random
 from typing import Generic, TypeVar
 
 from wherry.api.errors import ConfigError
-from wherry.store.members.membership import REMOVED, Change, Configuration, MemberError
+from wherry.store.members.membership import REMOVED, Change, MemberConfiguration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import FollowerTerm, MembersReply, RaftCore, ReadReply, Reply, base_of
+from wherry.store.raft.core import (
+    FollowerTerm,
+    MembersReply,
+    RaftCore,
+    ReadReply,
+    Reply,
+    initial_membership,
+)
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import Joined, Lost, Machine, RaftConfig
+from wherry.store.raft.machine import JoinResult, NoResult, RaftConfig, StateMachine
 from wherry.store.raft.snapshotter import Snapshotter
-from wherry.store.raft.transfer import Transfers
+from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
 
 log = logging.getLogger(__name__)
@@ -48,8 +55,8 @@ class RaftNode(Generic[R]):
         on_applied: Called after entries were applied, once a batch.
         on_leader: Called when this member sees another leader than before, or none.
         on_members: Called when the membership changes, before new members are contacted.
-        on_payload: Called with (member, bytes) of `send`.
-        on_join: Called when somebody would join: see `link.Receiver.join`.
+        on_payload: Called with (member, bytes) of `send_payload`.
+        on_join: Called when somebody would join: see `link.Receiver.handle_join`.
         now: The wall clock; see `Wal`.
         may_snapshot: Whether a snapshot that is due is taken; else it is put off.
     """
@@ -57,7 +64,7 @@ class RaftNode(Generic[R]):
     def __init__(
         self,
         config: RaftConfig,
-        machine: Machine[R],
+        machine: StateMachine[R],
         disk: Disk,
         link: PeerLink,
         rng: Random,
@@ -66,7 +73,7 @@ class RaftNode(Generic[R]):
         on_leader: Callable[[], None] = lambda: None,
         on_members: Callable[[], None] = lambda: None,
         on_payload: Callable[[str, bytes], None] = lambda _member, _data: None,
-        on_join: Callable[[str, str, Callable[[Joined | str], None]], None] | None = None,
+        on_join: Callable[[str, str, Callable[[JoinResult | str], None]], None] | None = None,
         now: Callable[[], float] | None = None,
         may_snapshot: Callable[[], bool] = lambda: True,
     ) -> None:
@@ -86,11 +93,17 @@ class RaftNode(Generic[R]):
         self._core: RaftCore[R] | None = None
         self._wal: Wal | None = None
         self._failure: asyncio.Future[None] | None = None
-        self._rounds = Rounds(config.tick_s, self._due, self._flush)
+        self._rounds = TickScheduler(config.tick_s, self._next_tick_time, self._run_round)
         self._applied = 0
         self._waiting: list[tuple[int, ReadReply]] = []
         self._snapshotter = Snapshotter(
-            config, machine, disk, link, lambda: self._core, self._installed, may_snapshot
+            config,
+            machine,
+            disk,
+            link,
+            lambda: self._core,
+            self._on_snapshot_installed,
+            may_snapshot,
         )
 
     # ---- proposals, reads, state
@@ -111,12 +124,12 @@ class RaftNode(Generic[R]):
         return self._core.term if self._core else 0
 
     @property
-    def applied(self) -> int:
+    def applied_index(self) -> int:
         """Return the index of the last applied entry."""
         return self._core.applied if self._core else 0
 
     @property
-    def commit(self) -> int:
+    def commit_index(self) -> int:
         """Return the index of the last entry known to be committed."""
         return self._core.commit if self._core else 0
 
@@ -128,33 +141,33 @@ class RaftNode(Generic[R]):
     @property
     def log_room_bytes(self) -> int:
         """Return the unused part of the disk space that the log has reserved."""
-        return self._wal.room_bytes if self._wal else 0
+        return self._wal.segment_free_bytes if self._wal else 0
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether there is a leader, and all that it has committed so far is applied here."""
-        return self._core is not None and self._core.settled
+        return self._core is not None and self._core.is_settled
 
     @property
-    def fresh(self) -> bool:
+    def has_fresh_disk(self) -> bool:
         """Whether this member's disk is new and has not yet caught up with a leader."""
         return self._wal is not None and self._wal.fresh
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
-        """Replicate a command; `reply` is called with its result, or with `Lost`.
+        """Replicate a command; `reply` is called with its result, or with `NoResult`.
 
         It may be called at once, and may never be called if this member is stopped.
         """
         if self._core is None:
-            reply(Lost.NOT_LEADER)
+            reply(NoResult.NOT_LEADER)
             return
         self._core.propose(command, reply)
-        self.wake()
+        self.schedule_tick()
 
     @property
-    def following_term(self) -> int:
+    def forwarded_read_term(self) -> int:
         """Return the term to send with a forwarded read; 0 while this member's disk is new."""
-        return 0 if self._core is None or self.fresh else self._core.term
+        return 0 if self._core is None or self.has_fresh_disk else self._core.term
 
     def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> None:
         """Give `reply` an index at which a read is linearizable; only on the leader.
@@ -162,34 +175,34 @@ class RaftNode(Generic[R]):
         Pass `follower` only for reads that began before that member sent its term.
         """
         if self._core is None:
-            reply(Lost.NOT_LEADER)
+            reply(NoResult.NOT_LEADER)
         elif self._core.read_index(reply, follower):
-            self.wake()
+            self.schedule_tick()
 
     def when_applied(self, index: int, reply: ReadReply) -> None:
         """Call `reply` when this replica has applied `index`."""
-        if self.applied >= index:
+        if self.applied_index >= index:
             reply(index)
         else:
             self._waiting.append((index, reply))
 
-    def send(self, member: str, data: bytes) -> bool:
+    def send_payload(self, member: str, data: bytes) -> bool:
         """Send `data` to the `on_payload` callback of `member`; False if it was dropped."""
         return self._link.send(member, msg.Payload(data))
 
-    def hand_over(self, to: str | None = None) -> bool:
+    def transfer_leadership(self, to: str | None = None) -> bool:
         """Ask another member to lead; False if none can, or this member does not lead."""
-        return self._core is not None and self._core.hand_over(to)
+        return self._core is not None and self._core.transfer_leadership(to)
 
     @property
-    def members(self) -> Configuration:
+    def members(self) -> MemberConfiguration:
         """Return the cluster's members, as far as their changes are applied here."""
-        return self._core.agreed if self._core else Configuration(())
+        return self._core.agreed if self._core else MemberConfiguration(())
 
     @property
-    def configuration(self) -> Configuration:
+    def configuration(self) -> MemberConfiguration:
         """Return the configuration in force on this member, committed or not."""
-        return self._core.configuration if self._core else Configuration(())
+        return self._core.configuration if self._core else MemberConfiguration(())
 
     @property
     def member_id(self) -> int:
@@ -197,41 +210,43 @@ class RaftNode(Generic[R]):
         return self._core.member_id if self._core else 0
 
     @property
-    def spare(self) -> bool:
+    def has_quorum_without_self(self) -> bool:
         """Whether the reachable voters would be a majority without this member."""
-        return self._core is not None and self._core.spare
+        return self._core is not None and self._core.has_quorum_without_self
 
-    def report_room(self, room: msg.Room) -> None:
+    def report_disk_space(self, room: msg.DiskSpaceLevel) -> None:
         """Set the free disk space that this member reports in its acknowledgements."""
         if self._core is not None:
             self._core.room = room
 
-    def needed_without(self, room: msg.Room) -> tuple[str, ...]:
-        return self._core.needed_without(room) if self._core else ()
+    def full_disk_voters_needed(self, room: msg.DiskSpaceLevel) -> tuple[str, ...]:
+        return self._core.full_disk_voters_needed(room) if self._core else ()
 
     @property
-    def catching_up(self) -> tuple[str, ...]:
-        return self._core.catching_up if self._core else ()
+    def members_catching_up(self) -> tuple[str, ...]:
+        return self._core.members_catching_up if self._core else ()
 
     @property
-    def alone(self) -> bool:
+    def is_sole_voter_caught_up(self) -> bool:
         """Whether this member alone is the quorum, and has applied all committed entries."""
         core = self._core
         return (
             core is not None
             and core.is_leader
             and len(core.configuration.voters) == len(core.agreed.voters) == 1
-            and core.settled
+            and core.is_settled
         )
 
-    def check_change(self, asked: Change, new_id: int) -> Configuration | MemberError | Lost:
+    def check_change(
+        self, asked: Change, new_id: int
+    ) -> MemberConfiguration | MemberError | NoResult:
         """Return the configuration after a change of members, or why it cannot be made now."""
-        return self._core.check_change(asked, new_id) if self._core else Lost.NOT_LEADER
+        return self._core.check_change(asked, new_id) if self._core else NoResult.NOT_LEADER
 
     def change_members(self, asked: Change, new_id: int, reply: MembersReply) -> None:
         """Change the members; `reply` gets them when that is applied. Only on the leader."""
         if self._core is None:
-            reply(Lost.NOT_LEADER)
+            reply(NoResult.NOT_LEADER)
         else:
             self._core.change_members(asked, new_id, reply)
 
@@ -250,7 +265,7 @@ class RaftNode(Generic[R]):
             self._recover()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._fail_stop(failure))
-                tasks.create_task(self._tick())
+                tasks.create_task(self._run_first_round())
                 tasks.create_task(self._snapshotter.run())
                 tasks.create_task(self._link.run(self))
         finally:
@@ -271,40 +286,40 @@ class RaftNode(Generic[R]):
             fresh=config.joined is not None or len(config.members) > 1,
             member_id=config.joined.id if config.joined else 0,
             spare=self._rng.getrandbits(63) | 1,
-            base=base_of(config),
+            base=initial_membership(config),
             segment_bytes=config.segment_bytes,
             now=self._now,
         )
         header = self._snapshotter.restore(wal)
-        core: RaftCore[R] = RaftCore(config, wal, Transfers(self._disk), self, self._rng)
+        core: RaftCore[R] = RaftCore(config, wal, SnapshotTransfers(self._disk), self, self._rng)
         if header is not None:
-            core.start_at(header)
-            core.forget_before(header.index)
+            core.resume_from_snapshot(header)
+            core.drop_entries_before(header.index)
         self._applied = core.applied
         self._core = core
 
     async def _fail_stop(self, failure: "asyncio.Future[None]") -> None:
         await failure
 
-    async def _tick(self) -> None:
+    async def _run_first_round(self) -> None:
         """Run the first Raft round; each round then schedules the next."""
-        self._flush()
+        self._run_round()
         try:
             await asyncio.get_running_loop().create_future()
         finally:
-            self._rounds.end()
+            self._rounds.cancel_timer()
 
-    def wake(self) -> None:
+    def schedule_tick(self) -> None:
         self._rounds.wake()
 
-    def wake_after_sending(self) -> None:
+    def tick_after_sending(self) -> None:
         """Schedule a round for after the loop's next turn, in which connections send what is queued."""
-        asyncio.get_running_loop().call_soon(self.wake)
+        asyncio.get_running_loop().call_soon(self.schedule_tick)
 
-    def _due(self) -> float | None:
-        return self._core.due() if self._core is not None else None
+    def _next_tick_time(self) -> float | None:
+        return self._core.next_tick_time() if self._core is not None else None
 
-    def _flush(self) -> None:
+    def _run_round(self) -> None:
         core = self._core
         if core is None:
             return
@@ -313,17 +328,17 @@ class RaftNode(Generic[R]):
             if core.applied != self._applied:
                 self._applied = core.applied
                 self._on_applied()
-                self._serve_waiting()
+                self._serve_applied_waiters()
             if core.leader != self._led_by:
                 self._led_by = core.leader
                 self._on_leader()
         except Exception as error:  # noqa: BLE001  # ends run(): see the module
             self._fail(error)
             return
-        self._snapshotter.look(core.applied)
-        self._rounds.arrange()
+        self._snapshotter.wake_if_due(core.applied)
+        self._rounds.schedule_next()
 
-    def _serve_waiting(self) -> None:
+    def _serve_applied_waiters(self) -> None:
         if self._waiting:
             due = [one for one in self._waiting if one[0] <= self._applied]
             if due:
@@ -338,19 +353,19 @@ class RaftNode(Generic[R]):
 
     # ---- link.Receiver
 
-    def connected(self, member: str) -> None:
+    def on_connected(self, member: str) -> None:
         if self._core is not None:
-            self._core.connected(member)
-            self.wake()
+            self._core.on_connected(member)
+            self.schedule_tick()
 
-    def disconnected(self, member: str) -> None:
+    def on_disconnected(self, member: str) -> None:
         if self._core is not None:
-            self._core.disconnected(member)
+            self._core.on_disconnected(member)
 
-    def hung_up(self, member: str) -> None:
+    def on_incoming_closed(self, member: str) -> None:
         if self._core is not None:
-            self._core.hung_up(member)
-            self.wake()
+            self._core.on_incoming_closed(member)
+            self.schedule_tick()
 
     def receive(self, member: str, message: msg.Message) -> None:
         if self._core is None:
@@ -364,7 +379,7 @@ class RaftNode(Generic[R]):
             self._fail(error)
             return
         if news:
-            self.wake()
+            self.schedule_tick()
 
     # ---- core.Owner
 
@@ -375,50 +390,50 @@ class RaftNode(Generic[R]):
     def send_message(self, member: str, message: msg.Message) -> bool:
         return self._link.send(member, message)
 
-    def members_changed(self, configuration: Configuration) -> None:
+    def members_changed(self, configuration: MemberConfiguration) -> None:
         self._on_members()
-        self._link.follow(configuration)
+        self._link.set_peers(configuration)
 
     def was_removed(self, member_id: int) -> bool:
         return member_id in self.members.removed
 
     def was_replaced(self, member: str, peer: str) -> bool:
-        now = self.members.named(member)
-        return now is not None and now.peer in ("", peer) and self.members.replaceable(now)
+        now = self.members.find_by_name(member)
+        return now is not None and now.peer in ("", peer) and self.members.is_replaceable(now)
 
     @property
     def committed_members(self) -> bytes:
         return self._core.committed_members if self._core else b""
 
-    def introduced(self, member: str, committed_members: bytes) -> bool:
+    def check_peer_membership(self, member: str, committed_members: bytes) -> bool:
         try:
             if self._core is not None:
-                self._core.introduced(member, committed_members)
+                self._core.check_peer_membership(member, committed_members)
         except DivergedError as error:
             self._fail(error)
         return self._core is not None
 
-    def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
+    def handle_join(self, name: str, peer: str, reply: Callable[[JoinResult | str], None]) -> None:
         self._on_join(name, peer, reply)
 
-    def removed(self) -> None:
+    def on_removed(self) -> None:
         remedy = "to bring a master back, move its store directory aside"
         self._fail(RemovedError(f"{REMOVED}; {remedy}"))
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
         self._snapshotter.receive(member, chunk)
 
-    def doubt_snapshot(self, index: int, term: int) -> None:
-        self._snapshotter.doubt(snapshot.SnapshotId(index, term))
+    def verify_snapshot(self, index: int, term: int) -> None:
+        self._snapshotter.schedule_recheck(snapshot.SnapshotId(index, term))
 
     # ---- snapshots
 
-    def snapshot_header(self) -> snapshot.Header | None:
+    def snapshot_header(self) -> snapshot.SnapshotHeader | None:
         """Return the snapshot header for the current state; None if there is no state yet."""
-        return self._snapshotter.header()
+        return self._snapshotter.current_header()
 
     async def take_snapshot(self) -> None:
-        await self._snapshotter.take()
+        await self._snapshotter.take_now()
 
     def begin_segment(self) -> None:
         try:
@@ -427,14 +442,14 @@ class RaftNode(Generic[R]):
         except Exception as error:  # noqa: BLE001  # ends run(): see the module
             self._fail(error)
 
-    def _installed(self, applied: int) -> None:
+    def _on_snapshot_installed(self, applied: int) -> None:
         """Note that an installed snapshot has replaced the state, and serve the waiting reads."""
         self._applied = applied
         self._on_applied()
-        self._serve_waiting()
+        self._serve_applied_waiters()
 
 
-class Rounds:
+class TickScheduler:
     """Schedules the Raft core's ticks with one timer, and at most one wake-up per loop turn.
 
     Args:
@@ -459,7 +474,7 @@ class Rounds:
             self._woken = True
             asyncio.get_running_loop().call_soon(self._on_wake)
 
-    def arrange(self) -> None:
+    def schedule_next(self) -> None:
         """Set the timer for the next pass of Raft's main loop; an earlier timer is kept.
 
         A follower's deadline moves with every heartbeat. Waking early now and then is cheaper than
@@ -477,7 +492,7 @@ class Rounds:
             self._timer.cancel()
         self._timer, self._timer_at = loop.call_at(at, self._on_timer), at
 
-    def end(self) -> None:
+    def cancel_timer(self) -> None:
         """Cancel the timer of the next round."""
         if self._timer is not None:
             self._timer.cancel()
@@ -490,6 +505,6 @@ class Rounds:
         self._timer = None
         due = self._due()
         if due is not None and due > asyncio.get_running_loop().time():
-            self.arrange()
+            self.schedule_next()
         elif due is not None:
             self._perform()

@@ -24,7 +24,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.store.raft.disk import CorruptError, Reader, written_end
+from wherry.store.raft.disk import CorruptError, DiskReader, length_without_padding
 from wherry.store.raft.served import FILE_NAME as SERVED
 
 _HEAD: Final = struct.Struct("<IIBQQ")
@@ -37,7 +37,7 @@ FORMAT: Final = 1
 _BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, `served.py`
 
 
-def data_lost(finding: str) -> CorruptError:
+def data_lost_error(finding: str) -> CorruptError:
     """Return the error for a directory that lost data, with the finding and the remedy."""
     return CorruptError(
         f"{finding}; this member's disk lost data. The only master: restore a backup (wherry "
@@ -47,13 +47,13 @@ def data_lost(finding: str) -> CorruptError:
     )
 
 
-def parts(kind: int, a: int, b: int, payload: bytes) -> tuple[bytes, bytes, bytes]:
+def encode_record_parts(kind: int, a: int, b: int, payload: bytes) -> tuple[bytes, bytes, bytes]:
     """Encode a write-ahead log record as its three parts: checksum, header and payload."""
     rest = _REST.pack(len(payload), kind, a, b)
     return _CRC.pack(zlib.crc32(payload, zlib.crc32(rest))), rest, payload
 
 
-NEXT_RECORD: Final = b"".join(parts(NEXT, 0, 0, b""))
+NEXT_RECORD: Final = b"".join(encode_record_parts(NEXT, 0, 0, b""))
 
 
 def segment_name(number: int) -> str:
@@ -61,12 +61,12 @@ def segment_name(number: int) -> str:
     return f"{number:016d}.wal"
 
 
-def number_of(name: str) -> int:
+def segment_number(name: str) -> int:
     """Return the sequence number in a log segment's file name."""
     return int(name.partition(".")[0])
 
 
-class Meta(msgspec.Struct, frozen=True, array_like=True):
+class WalMeta(msgspec.Struct, frozen=True, array_like=True):
     """The log's META record: its cluster and member, so that a foreign directory is refused."""
 
     format: int
@@ -86,13 +86,15 @@ def segment_names(names: Sequence[str]) -> list[str]:
     """
     found = [name for name in names if name[:-4].isdecimal() and name.endswith(".wal")]
     for before, name in pairwise(found):
-        following = segment_name(number_of(before) + 1)
+        following = segment_name(segment_number(before) + 1)
         if name != following:
-            raise data_lost(f"{following} offset 0: the segment is missing, but {name} is there")
+            raise data_lost_error(
+                f"{following} offset 0: the segment is missing, but {name} is there"
+            )
     return found
 
 
-def records(data: bytes) -> Iterator[tuple[int, int, int, int, bytes]]:
+def iter_records(data: bytes) -> Iterator[tuple[int, int, int, int, bytes]]:
     """Yield (offset, type, a, b, payload) of a segment's records up to the first bad one."""
     position = 0
     view = memoryview(data)
@@ -107,24 +109,24 @@ def records(data: bytes) -> Iterator[tuple[int, int, int, int, bytes]]:
         position = end
 
 
-def identity(disk: Reader) -> Meta | None:
+def read_wal_meta(disk: DiskReader) -> WalMeta | None:
     """Return the last META record of the disk's log, with cluster and member; None if new.
 
     Raises:
         CorruptError: there is no log, but there was one.
     """
-    found: Meta | None = None
-    for name in segment_names(disk.names()):
-        for _, kind, _, _, payload in records(disk.read(name)):
+    found: WalMeta | None = None
+    for name in segment_names(disk.file_names()):
+        for _, kind, _, _, payload in iter_records(disk.read(name)):
             if kind == META:
-                found = msgspec.msgpack.decode(payload, type=Meta)
+                found = msgspec.msgpack.decode(payload, type=WalMeta)
     if found is None:
-        require_new(disk.names())
-        require_reserved(disk)
+        require_new_directory(disk.file_names())
+        require_nonempty_segments(disk)
     return found
 
 
-def require_new(names: Sequence[str]) -> None:
+def require_new_directory(names: Sequence[str]) -> None:
     """Raise `CorruptError` if a directory without a log has snapshots or a SERVED file.
 
     Those prove that the log was lost. If the directory counted as new, a sole member would start
@@ -133,17 +135,17 @@ def require_new(names: Sequence[str]) -> None:
     left = [name for name in names if name.endswith(_BESIDE_A_LOG)]
     if left:
         name = next(iter(segment_names(names)), segment_name(1))
-        raise data_lost(f"{name} offset 0: the log is missing, but {left[-1]} is there")
+        raise data_lost_error(f"{name} offset 0: the log is missing, but {left[-1]} is there")
 
 
-def require_reserved(disk: Reader) -> None:
+def require_nonempty_segments(disk: DiskReader) -> None:
     """Raise `CorruptError` if a log segment has size 0, which means that it was emptied.
 
     A new segment always has its space reserved.
     """
-    for name in segment_names(disk.names()):
+    for name in segment_names(disk.file_names()):
         if not disk.size(name):
-            refusal = data_lost(f"{name} offset 0: the log is empty")
+            refusal = data_lost_error(f"{name} offset 0: the log is empty")
             raise CorruptError(f"{refusal}. If the store never held anything, remove that file")
 
 
@@ -156,14 +158,14 @@ def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
     Raises:
         CorruptError: it is no torn write.
     """
-    rest = data[position : written_end(data)]
+    rest = data[position : length_without_padding(data)]
     may_be_torn = last or NEXT_RECORD.startswith(rest)
-    if rest and (not may_be_torn or _valid_record_in(data, position + 1, position + len(rest))):
-        raise data_lost(f"{name} offset {position}: bad checksum in the middle of the log")
+    if rest and (not may_be_torn or _has_valid_record(data, position + 1, position + len(rest))):
+        raise data_lost_error(f"{name} offset {position}: bad checksum in the middle of the log")
     return len(rest)
 
 
-def _valid_record_in(data: bytes, start: int, end: int) -> bool:
+def _has_valid_record(data: bytes, start: int, end: int) -> bool:
     """Whether a valid record begins in [start, end), so an earlier bad one is no torn write."""
     view = memoryview(data)
     for position in range(start, min(end, len(data) - _HEAD.size)):

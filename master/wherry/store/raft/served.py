@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
-from wherry.store.raft.disk import Reader
+from wherry.store.raft.disk import DiskReader
 
 FILE_NAME: Final = "SERVED"
 
 
-class Served(msgspec.Struct, frozen=True):
+class ServedMarker(msgspec.Struct, frozen=True):
     """The JSON content of the file SERVED, which proves how far a member's log has reached.
 
     Attributes:
@@ -27,14 +27,14 @@ class Served(msgspec.Struct, frozen=True):
     first_size_bytes: int | None = None
 
 
-def read_served(disk: Reader) -> Served | None:
+def read_served(disk: DiskReader) -> ServedMarker | None:
     """Read the file SERVED; return None if it is absent, and default values if it is damaged.
 
     Even a damaged file proves that the member has served from this directory.
     """
     try:
-        return msgspec.json.decode(disk.read(FILE_NAME), type=Served)
+        return msgspec.json.decode(disk.read(FILE_NAME), type=ServedMarker)
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, UnicodeError):
-        return Served()
+        return ServedMarker()

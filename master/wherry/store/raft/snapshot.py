@@ -19,8 +19,8 @@ from typing import Final
 
 import msgspec
 
-from wherry.store.raft.disk import CorruptError, Disk, DiskFile, Reader
-from wherry.store.raft.record import data_lost
+from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
+from wherry.store.raft.record import data_lost_error
 
 log = logging.getLogger(__name__)
 
@@ -33,13 +33,13 @@ _DIGEST: Final = 32
 _BLOCK_BYTES: Final = 512
 
 
-class Header(msgspec.Struct, frozen=True, array_like=True):
+class SnapshotHeader(msgspec.Struct, frozen=True, array_like=True):
     """A snapshot's header: its state is the one after entry `index`, which has `term`."""
 
     index: int
     term: int
     cluster: str
-    members: bytes = b""  # `membership.Configuration`; empty: as the flags say
+    members: bytes = b""  # `membership.MemberConfiguration`; empty: as the flags say
     members_index: int = 0  # of its entry
 
 
@@ -56,10 +56,10 @@ class SnapshotId:
         return f"{self.index:016d}-{self.term:016d}.snap"
 
 
-def snapshots(disk: Reader) -> list[SnapshotId]:
+def list_snapshots(disk: DiskReader) -> list[SnapshotId]:
     """Return the snapshots on disk, the oldest first."""
     found = []
-    for name in disk.names():
+    for name in disk.file_names():
         stem, _, suffix = name.partition(".")
         if suffix == "snap":
             index, _, term = stem.partition("-")
@@ -67,41 +67,41 @@ def snapshots(disk: Reader) -> list[SnapshotId]:
     return sorted(found, key=lambda one: one.index)
 
 
-class Encoder:
+class SnapshotEncoder:
     """The bytes of a snapshot file, piece by piece: `begin`, `add` for each chunk, `end`."""
 
-    def __init__(self, header: Header) -> None:
+    def __init__(self, header: SnapshotHeader) -> None:
         self._header = header
         self._sha = hashlib.sha256()
         self._size = 0
 
-    def _hashed(self, data: bytes) -> bytes:
+    def _update_hash(self, data: bytes) -> bytes:
         self._sha.update(data)
         self._size += len(data)
         return data
 
     def begin(self) -> bytes:
         """Return the start of the snapshot file: the magic string and the header."""
-        return self._hashed(MAGIC) + self.add(msgspec.msgpack.encode(self._header))
+        return self._update_hash(MAGIC) + self.add(msgspec.msgpack.encode(self._header))
 
     def add(self, chunk: bytes) -> bytes:
         """Return a chunk of the state machine, framed as it is written to the file."""
-        return self._hashed(_LENGTH.pack(len(chunk)) + chunk)
+        return self._update_hash(_LENGTH.pack(len(chunk)) + chunk)
 
     def end(self) -> bytes:
         """Return the end mark, the padding of the last block, and the checksum."""
         mark = _LENGTH.pack(0)
         zeros = bytes(-(self._size + len(mark)) % _BLOCK_BYTES)
-        return self._hashed(mark + zeros) + self._sha.digest()
+        return self._update_hash(mark + zeros) + self._sha.digest()
 
 
-class Writer:
+class SnapshotWriter:
     """Writes one snapshot piece by piece; its slow calls may run in a thread."""
 
-    def __init__(self, disk: Disk, header: Header) -> None:
+    def __init__(self, disk: Disk, header: SnapshotHeader) -> None:
         self._disk = disk
         self._id = SnapshotId(header.index, header.term)
-        self._encoder = Encoder(header)
+        self._encoder = SnapshotEncoder(header)
         self._file = disk.create(TEMPORARY)
         self._file.append(self._encoder.begin())
 
@@ -122,7 +122,7 @@ class Writer:
         self._file.close()
 
 
-def verify(disk: Reader, name: str) -> None:
+def verify_snapshot(disk: DiskReader, name: str) -> None:
     """Check a snapshot file's magic string and SHA-256 checksum.
 
     Raises:
@@ -145,25 +145,27 @@ def verify(disk: Reader, name: str) -> None:
         )
 
 
-def read(disk: Reader, name: str, cluster: str) -> tuple[Header, Iterator[bytes]]:
+def read_snapshot(
+    disk: DiskReader, name: str, cluster: str
+) -> tuple[SnapshotHeader, Iterator[bytes]]:
     """Return the header, and the state machine's chunks, of a verified snapshot.
 
     Raises:
         CorruptError: it is another cluster's.
     """
-    chunks = _chunks(disk, name)
-    header = msgspec.msgpack.decode(next(chunks), type=Header)
+    chunks = _read_chunks(disk, name)
+    header = msgspec.msgpack.decode(next(chunks), type=SnapshotHeader)
     if header.cluster != cluster:
         raise CorruptError(f"{name} belongs to cluster {header.cluster!r}, not {cluster!r}")
     return header, chunks
 
 
-def header(disk: Reader, name: str) -> Header:
+def read_header(disk: DiskReader, name: str) -> SnapshotHeader:
     """Return the header of a verified snapshot of any cluster."""
-    return msgspec.msgpack.decode(next(_chunks(disk, name)), type=Header)
+    return msgspec.msgpack.decode(next(_read_chunks(disk, name)), type=SnapshotHeader)
 
 
-def _chunks(disk: Reader, name: str) -> Iterator[bytes]:
+def _read_chunks(disk: DiskReader, name: str) -> Iterator[bytes]:
     offset = len(MAGIC)
     buffer = b""
     while True:
@@ -179,7 +181,7 @@ def _chunks(disk: Reader, name: str) -> Iterator[bytes]:
         offset += _LENGTH.size + length
 
 
-def newest_valid(disk: Disk, names: Iterable[SnapshotId]) -> SnapshotId | None:
+def newest_valid_snapshot(disk: Disk, names: Iterable[SnapshotId]) -> SnapshotId | None:
     """Return the newest of `names` that passes its checksum; None if there are none.
 
     Raises:
@@ -188,18 +190,18 @@ def newest_valid(disk: Disk, names: Iterable[SnapshotId]) -> SnapshotId | None:
     damaged: CorruptError | None = None
     for one in sorted(names, key=lambda each: -each.index):
         try:
-            verify(disk, one.name)
+            verify_snapshot(disk, one.name)
         except CorruptError as error:
             log.error("damaged snapshot", extra={"why": str(error)})  # noqa: TRY400  # no traceback: it is the disk
             damaged = damaged or error
         else:
             return one
     if damaged is not None:
-        raise data_lost(str(damaged)) from damaged
+        raise data_lost_error(str(damaged)) from damaged
     return None
 
 
-class Receiver:
+class SnapshotReceiver:
     """Puts together a snapshot file that the leader sends in order."""
 
     def __init__(self, disk: Disk, identity: SnapshotId, size: int) -> None:
@@ -226,7 +228,7 @@ class Receiver:
         if self._file is not None:
             self._file.sync()
         self.close()
-        verify(self._disk, RECEIVING)
+        verify_snapshot(self._disk, RECEIVING)
         self._disk.replace(RECEIVING, self.id.name)
 
     def close(self) -> None:

@@ -16,8 +16,8 @@ from wherry.store.raft import snapshot
 from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import CorruptError, Disk
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import Machine, RaftConfig
-from wherry.store.raft.record import data_lost
+from wherry.store.raft.machine import RaftConfig, StateMachine
+from wherry.store.raft.record import data_lost_error
 from wherry.store.raft.snapshot import SnapshotId
 from wherry.store.raft.wal import Wal
 
@@ -42,7 +42,7 @@ class Snapshotter(Generic[R]):
     def __init__(
         self,
         config: RaftConfig,
-        machine: Machine[R],
+        machine: StateMachine[R],
         disk: Disk,
         link: PeerLink,
         core: Callable[[], RaftCore[R] | None],
@@ -57,49 +57,49 @@ class Snapshotter(Generic[R]):
         self._installed = installed
         self._may_snapshot = may_snapshot
         self._wal: Wal | None = None
-        self._receiving: snapshot.Receiver | None = None
-        self._received: tuple[str, snapshot.Receiver] | None = None
+        self._receiving: snapshot.SnapshotReceiver | None = None
+        self._received: tuple[str, snapshot.SnapshotReceiver] | None = None
         self._index = 1  # what the newest snapshot ends with ...
         self._bytes = 0  # ... how large it is ...
         self.applied_bytes = 0  # ... and what was applied since
         self._doubted: SnapshotId | None = None  # who was sent it found it damaged
         self._work = asyncio.Event()  # one is to be taken, installed or looked at
-        self._asked: list[asyncio.Event] = []  # callers of `take` that wait
+        self._asked: list[asyncio.Event] = []  # callers of `take_now` that wait
 
-    def restore(self, wal: Wal) -> snapshot.Header | None:
+    def restore(self, wal: Wal) -> snapshot.SnapshotHeader | None:
         """Restore the state from the newest good snapshot, and cut the log to fit it.
 
         Raises:
             CorruptError: the snapshots and the log do not give the whole state.
         """
         self._wal = wal
-        for name in self._disk.names():
+        for name in self._disk.file_names():
             if name in (snapshot.TEMPORARY, snapshot.RECEIVING):  # may be what fills the disk
                 self._disk.delete(name)
-        known = snapshot.snapshots(self._disk)
-        usable = snapshot.newest_valid(self._disk, known)
-        check_reach(wal, usable, known)
+        known = snapshot.list_snapshots(self._disk)
+        usable = snapshot.newest_valid_snapshot(self._disk, known)
+        check_log_continuity(wal, usable, known)
         if usable is None:
             return None
         for damaged in known:
             if damaged.index > usable.index:
                 self._disk.delete(damaged.name)  # the log has it; nobody must be sent this
-        header, chunks = snapshot.read(self._disk, usable.name, self._config.cluster)
+        header, chunks = snapshot.read_snapshot(self._disk, usable.name, self._config.cluster)
         restorer = self._machine.restorer()
         for chunk in chunks:
             restorer.feed(chunk)
         restorer.finish()
         if wal.term_at(usable.index) != usable.term:
             wal.reset(usable.index, usable.term)
-        self._remember(usable)
+        self._record_newest(usable)
         return header
 
-    def look(self, applied: int) -> None:
+    def wake_if_due(self, applied: int) -> None:
         """Wake the snapshot task if a snapshot is due at the log index `applied`."""
-        if self._due(applied):
+        if self._is_due(applied):
             self._work.set()
 
-    def _due(self, applied: int) -> bool:
+    def _is_due(self, applied: int) -> bool:
         """Whether a snapshot is due: after enough entries, with a log half as large as the state.
 
         With few entries: when the log has 64 MiB and a quarter of the state's size. So snapshots
@@ -125,7 +125,9 @@ class Snapshotter(Generic[R]):
         if receiving is None or receiving.id != identity or receiving.size != chunk.size:
             if receiving is not None:
                 receiving.close()
-            receiving = self._receiving = snapshot.Receiver(self._disk, identity, chunk.size)
+            receiving = self._receiving = snapshot.SnapshotReceiver(
+                self._disk, identity, chunk.size
+            )
         if receiving.add(chunk.offset, chunk.data):
             self._receiving = None
             self._received = (member, receiving)
@@ -139,73 +141,75 @@ class Snapshotter(Generic[R]):
             await self._work.wait()
             self._work.clear()
             if self._received is not None:
-                await self._install(*self._received)
+                await self._install_received(*self._received)
                 self._received = None
             elif self._doubted is not None:
-                await self._look_at(self._doubted)
+                await self._recheck_snapshot(self._doubted)
                 self._doubted = None
             else:
                 asked, self._asked = self._asked, []
-                await self._take(due=bool(asked))
+                await self._take_snapshot(due=bool(asked))
                 for taken in asked:
                     taken.set()
             if self._asked:
                 self._work.set()
 
-    async def take(self) -> None:
+    async def take_now(self) -> None:
         """Take a snapshot now, even if none is due, and wait until it is written."""
         taken = asyncio.Event()
         self._asked.append(taken)
         self._work.set()
         await taken.wait()
 
-    def header(self) -> snapshot.Header | None:
+    def current_header(self) -> snapshot.SnapshotHeader | None:
         """Return the snapshot header for the current state; None if there is no state yet."""
         core, wal = self._core(), self._wal
         term = wal.term_at(core.applied) if core is not None and wal is not None else None
         if core is None or term is None:
             return None
         index, members = core.configuration_at(core.applied)
-        return snapshot.Header(core.applied, term, self._config.cluster, members, index)
+        return snapshot.SnapshotHeader(core.applied, term, self._config.cluster, members, index)
 
-    def doubt(self, identity: SnapshotId) -> None:
+    def schedule_recheck(self, identity: SnapshotId) -> None:
         """Schedule a check of our snapshot file `identity`, which a follower found damaged."""
         self._doubted = identity
         self._work.set()
 
-    async def _look_at(self, doubted: SnapshotId) -> None:
+    async def _recheck_snapshot(self, doubted: SnapshotId) -> None:
         """Check a snapshot's file; if it is damaged, take a new one of the state in memory."""
         try:
-            await self._disk.run(functools.partial(snapshot.verify, self._disk, doubted.name))
+            await self._disk.run_blocking(
+                functools.partial(snapshot.verify_snapshot, self._disk, doubted.name)
+            )
         except FileNotFoundError:
             return
         except CorruptError as error:
             log.error("damaged snapshot", extra={"why": str(error)})  # noqa: TRY400  # no traceback: it is the disk
         else:
             return  # damaged on its way; it is sent again
-        await self._take(due=True)
-        if doubted != snapshot.snapshots(self._disk)[-1]:
+        await self._take_snapshot(due=True)
+        if doubted != snapshot.list_snapshots(self._disk)[-1]:
             self._disk.delete(doubted.name)
 
-    async def _take(self, *, due: bool = False) -> None:
-        header = self.header()
-        if header is None or not (due or self._due(header.index)):
+    async def _take_snapshot(self, *, due: bool = False) -> None:
+        header = self.current_header()
+        if header is None or not (due or self._is_due(header.index)):
             return
         self.applied_bytes = 0
         with self._machine.snapshot() as view:
-            writer = snapshot.Writer(self._disk, header)
+            writer = snapshot.SnapshotWriter(self._disk, header)
             try:
                 for chunk in view.chunks():
-                    await self._disk.run(functools.partial(writer.add, chunk))
-                taken = await self._disk.run(writer.finish)
+                    await self._disk.run_blocking(functools.partial(writer.add, chunk))
+                taken = await self._disk.run_blocking(writer.finish)
             except BaseException:
                 writer.abandon()
                 raise
         log.info("took snapshot", extra={"file": taken.name})
-        self._remember(taken)
-        self._forget_old()
+        self._record_newest(taken)
+        self._delete_old_snapshots()
 
-    def _refuse(self, member: str, damaged: SnapshotId) -> None:
+    def _report_damaged(self, member: str, damaged: SnapshotId) -> None:
         """Tell the leader that its snapshot arrived damaged; the reply confirms no reads."""
         core = self._core()
         if core is not None:
@@ -214,29 +218,29 @@ class Snapshotter(Generic[R]):
             )
             self._link.send(member, ack)
 
-    def _remember(self, newest: SnapshotId) -> None:
+    def _record_newest(self, newest: SnapshotId) -> None:
         self._index = max(self._index, newest.index)
         self._bytes = self._disk.size(newest.name)
 
-    def _forget_old(self) -> None:
+    def _delete_old_snapshots(self) -> None:
         """Delete all but the two newest snapshots, and the log before the older of these."""
-        kept = snapshot.snapshots(self._disk)
+        kept = snapshot.list_snapshots(self._disk)
         for old in kept[:-_KEEP_SNAPSHOTS]:
             self._disk.delete(old.name)
         if len(kept) >= _KEEP_SNAPSHOTS and self._wal is not None:
             self._wal.drop_before(kept[-_KEEP_SNAPSHOTS].index)
         core = self._core()
         if kept and core is not None:
-            core.forget_before(kept[-1].index)
+            core.drop_entries_before(kept[-1].index)
 
-    async def _install(self, member: str, received: snapshot.Receiver) -> None:
+    async def _install_received(self, member: str, received: snapshot.SnapshotReceiver) -> None:
         try:
-            await self._disk.run(received.finish)
+            await self._disk.run_blocking(received.finish)
         except CorruptError as error:
             log.warning("received a damaged snapshot", extra={"why": str(error)})
-            self._refuse(member, received.id)
+            self._report_damaged(member, received.id)
             return
-        header, chunks = snapshot.read(self._disk, received.id.name, self._config.cluster)
+        header, chunks = snapshot.read_snapshot(self._disk, received.id.name, self._config.cluster)
         restorer = self._machine.restorer()
         for chunk in chunks:
             restorer.feed(chunk)
@@ -244,18 +248,18 @@ class Snapshotter(Generic[R]):
         core = self._core()
         if core is None:
             return
-        if core.install(header, restorer.finish):
+        if core.install_snapshot(header, restorer.finish):
             log.info("installed snapshot", extra={"file": received.id.name})
-            self._remember(received.id)
+            self._record_newest(received.id)
             self.applied_bytes = 0
-            for old in snapshot.snapshots(self._disk):
+            for old in snapshot.list_snapshots(self._disk):
                 if old.index < received.id.index:
                     self._disk.delete(old.name)
             self._installed(core.applied)
         core.acknowledge_snapshot(member, received.id.index + 1)
 
 
-def check_reach(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]) -> None:
+def check_log_continuity(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]) -> None:
     """Check that the log continues where the usable snapshot ends.
 
     Raises:
@@ -264,13 +268,13 @@ def check_reach(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]
     first = wal.entries[0][1] if wal.entries else 1
     reached = usable.index if usable is not None else 1
     if first > reached:
-        raise data_lost(
+        raise data_lost_error(
             f"the log begins at entry {first}, and the newest good snapshot ends at {reached}"
         )
     if usable is not None and usable != known[-1]:
         last = wal.entries[-1][1] if wal.entries else 1
         if wal.term_at(usable.index) != usable.term or last < known[-1].index:
-            raise data_lost(
+            raise data_lost_error(
                 f"{known[-1].name} is damaged, and the log does not continue from {usable.name}"
             )
 

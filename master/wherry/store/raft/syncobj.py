@@ -22,7 +22,7 @@ from pysyncobj.syncobj import SyncObj
 from pysyncobj.transport import Transport
 from pysyncobj.version import VERSION
 
-from wherry.store.members.membership import Configuration
+from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
 from wherry.store.raft.machine import R_co, RaftConfig
 from wherry.store.raft.wal import Wal
@@ -61,7 +61,7 @@ _PRIVATE_FIELDS: Final = [
 ]
 
 
-def _check_audited() -> None:
+def _check_audited_version() -> None:
     missing = [n for n in _PRIVATE_METHODS if not hasattr(SyncObj, f"_SyncObj__{n}")]
     fields = SyncObj.__init__.__code__.co_names
     missing += [n for n in _PRIVATE_FIELDS if f"_SyncObj__{n}" not in fields]
@@ -81,7 +81,7 @@ class _NullPoller:
         """Return immediately, without waiting for any socket."""
 
 
-class _NoChance:
+class _ForbiddenRandom:
     """Replaces `random` in PySyncObj and fails on any use: randomness is injected."""
 
     def __getattr__(self, name: str) -> None:
@@ -97,9 +97,9 @@ def loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-_check_audited()
+_check_audited_version()
 library.monotonicTime = loop_time
-library.random = _NoChance()
+library.random = _ForbiddenRandom()
 library.createPoller = lambda _kind: _NullPoller()
 library.createJournal = lambda journal: journal  # `conf.journalFile` is the journal itself
 
@@ -135,7 +135,7 @@ class _Journal(Journal):  # type: ignore[misc]  # untyped library
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803
         if entryFrom < len(self._wal.entries):
-            self._wal.cut_from(self._wal.entries[entryFrom][1])
+            self._wal.truncate_from(self._wal.entries[entryFrom][1])
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: ARG002, N802, N803
         raise AssertionError("only snapshots shorten the log")
@@ -176,7 +176,7 @@ class _Transport(Transport):  # type: ignore[misc]  # untyped library
         self._core = core
 
     def send(self, node: Member, message: dict[str, Any]) -> bool:
-        self._core.outgoing(node, message)
+        self._core.handle_outgoing(node, message)
         return True
 
     def connected(self, node: Member) -> None:
@@ -186,7 +186,7 @@ class _Transport(Transport):  # type: ignore[misc]  # untyped library
         self._onNodeDisconnected(node)
 
 
-class Owner(Protocol[R_co]):
+class CoreOwner(Protocol[R_co]):
     """The calls that the core makes to the `RaftNode` that drives it."""
 
     def apply(self, command: bytes) -> R_co:
@@ -201,29 +201,29 @@ class Owner(Protocol[R_co]):
         """Handle a piece of a snapshot file that the leader `member` has sent."""
         ...
 
-    def doubt_snapshot(self, index: int, term: int) -> None:
+    def verify_snapshot(self, index: int, term: int) -> None:
         """Verify our snapshot at (`index`, `term`), which a follower reports as damaged."""
         ...
 
-    def wake(self) -> None:
+    def schedule_tick(self) -> None:
         """Schedule a call of the core's `tick` for the next turn of the event loop."""
         ...
 
-    def wake_after_sending(self) -> None:
+    def tick_after_sending(self) -> None:
         """Call `tick` after the queued messages have been sent."""
         ...
 
-    def members_changed(self, configuration: Configuration) -> None:
+    def members_changed(self, configuration: MemberConfiguration) -> None:
         """Called when a new membership configuration comes into force."""
         ...
 
-    def removed(self) -> None:
+    def on_removed(self) -> None:
         """Called when this member was removed from the cluster, and must stop."""
         ...
 
 
 class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
-    """PySyncObj's `SyncObj` on Wherry's log. Each message that it sends passes `outgoing`."""
+    """PySyncObj's `SyncObj` on Wherry's log. Each message that it sends passes `handle_outgoing`."""
 
     # PySyncObj's own fields, as far as they are used here.
     _SyncObj__raftState: int
@@ -244,7 +244,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     _SyncObj__transferInProgress: bool
     _SyncObj__transport: "_Transport"
 
-    def __init__(self, config: RaftConfig, wal: Wal, owner: Owner[Any], rng: Random) -> None:
+    def __init__(self, config: RaftConfig, wal: Wal, owner: CoreOwner[Any], rng: Random) -> None:
         # SyncObj.__init__ already calls what is overridden below.
         self._config = config
         self._wal = wal
@@ -302,7 +302,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         self._SyncObj__raftCommitIndex = index
 
     @property
-    def last(self) -> int:
+    def last_index(self) -> int:
         """Return the index of the last entry in this member's log."""
         return self._wal.entries[-1][1]
 
@@ -313,14 +313,14 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     @abstractmethod
-    def known(self) -> tuple[int, ...]:
+    def known_member_ids(self) -> tuple[int, ...]:
         """Return the ids of the current voters, and the ids of removed members."""
 
     @abstractmethod
-    def outgoing(self, node: Member, message: dict[str, Any]) -> None:
+    def handle_outgoing(self, node: Member, message: dict[str, Any]) -> None:
         """Handle a message that PySyncObj wants to send."""
 
-    def _to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
+    def _deliver_to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
         """Pass a message that the core has already checked on to PySyncObj."""
         self._SyncObj__onMessageReceived(node, message)
 
@@ -330,7 +330,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     def _set_term(self, term: int, vote: str | None) -> None:
         self._SyncObj__setCurrentTerm(term, vote)
 
-    def _follow_nobody(self, term: int) -> None:
+    def _become_leaderless_follower(self, term: int) -> None:
         """Become a follower in a newer term whose leader is not known."""
         self._set_term(term, None)
         self._SyncObj__setState(_FOLLOWER)
@@ -349,7 +349,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         self._SyncObj__otherNodes = value
 
     @property
-    def _connected(self) -> set[Member]:
+    def _connected_members(self) -> set[Member]:
         """The members that this member is connected to."""
         return self._SyncObj__connectedNodes
 
@@ -392,7 +392,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         return self._SyncObj__noopIDx
 
     @property
-    def _transferring(self) -> bool:
+    def _is_transfer_target(self) -> bool:
         """Whether the leader told this member to take over."""
         return self._SyncObj__transferInProgress
 
@@ -404,7 +404,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     # What PySyncObj calls.
 
     @abstractmethod
-    def _before_leading(self) -> None:
+    def _reset_leader_state(self) -> None:
         """Called when this member has won an election, before it acts as the leader."""
 
     @abstractmethod
@@ -419,7 +419,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         return self._election_timeout()
 
     def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802
-        self._before_leading()
+        self._reset_leader_state()
         super()._SyncObj__onBecomeLeader()
         self._wal.sync()  # the leader counts itself for its no-op in this same tick
 

@@ -2,7 +2,7 @@
 
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.message import DAMAGED, SnapshotAck, SnapshotChunk
-from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, snapshots
+from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, list_snapshots
 
 RESEND_S = 1.0
 INSTALL_S = 60.0  # a member that took longer than this to install one is sent another
@@ -16,7 +16,7 @@ class _Transfer:
         self.resend_at = 0.0  # nothing is sent before, unless an acknowledgement came
 
 
-class Transfers:
+class SnapshotTransfers:
     """The leader's snapshot transfers to followers; `now` is the loop's time in seconds."""
 
     def __init__(self, disk: Disk) -> None:
@@ -27,7 +27,7 @@ class Transfers:
         """Return the next snapshot piece for `member`; None while its last ack is awaited."""
         transfer = self._transfers.get(member)
         if transfer is None:
-            available = snapshots(self._disk)
+            available = list_snapshots(self._disk)
             if not available:
                 raise AssertionError("the log was cut off without a snapshot")
             newest = available[-1]
@@ -51,14 +51,14 @@ class Transfers:
             data,
         )
 
-    def acknowledged(self, member: str, ack: SnapshotAck, now: float) -> bool:
+    def record_ack(self, member: str, ack: SnapshotAck, now: float) -> bool:
         """Record a member's ack of a snapshot piece; return whether to send the next at once."""
         transfer = self._transfers.get(member)
         if transfer is None or transfer.id != SnapshotId(ack.index, ack.snapshot_term):
             return False
         if ack.offset == DAMAGED:
             transfer.offset = 0
-            transfer.resend_at = now + RESEND_S  # see `Snapshotter.doubt`
+            transfer.resend_at = now + RESEND_S  # see `Snapshotter.schedule_recheck`
             return False
         if ack.offset >= transfer.size:
             transfer.offset = 0
@@ -70,13 +70,13 @@ class Transfers:
         transfer.resend_at = 0.0
         return True
 
-    def reached(self, member: str, index: int) -> None:
+    def finish_if_caught_up(self, member: str, index: int) -> None:
         """End the snapshot transfer to `member` if its log, up to `index`, covers the snapshot."""
         transfer = self._transfers.get(member)
         if transfer is not None and transfer.id.index <= index:
             del self._transfers[member]
 
-    def oldest(self, index: int) -> int:
+    def oldest_needed_index(self, index: int) -> int:
         """Return the lowest of `index` and the indexes of the snapshots being transferred.
 
         The log must be kept from there on, because the receivers will need it.

@@ -36,15 +36,15 @@ from wherry.store.raft.record import (
     RESET,
     TIME,
     VOTER,
-    Meta,
-    data_lost,
-    number_of,
-    parts,
-    records,
-    require_new,
-    require_reserved,
+    WalMeta,
+    data_lost_error,
+    encode_record_parts,
+    iter_records,
+    require_new_directory,
+    require_nonempty_segments,
     segment_name,
     segment_names,
+    segment_number,
     torn_bytes,
 )
 from wherry.store.raft.served import FILE_NAME as SERVED
@@ -108,58 +108,58 @@ class Wal:
         self._begins = 0  # where the log says that it begins
         self._claimed = False  # what was read says whose log it is
         self._served = read_served(disk)
-        names = segment_names(disk.names())
+        names = segment_names(disk.file_names())
         unlinked: list[tuple[str, int]] = []
         for name in names:
             if self._segments and not self._more:
                 unlinked.append((self._segments[-1][0], self._position))
-            self._position = self._replay(name, last=name == names[-1])
-        self._check_whole(names)
+            self._position = self._replay_segment(name, last=name == names[-1])
+        self._check_no_segment_missing(names)
         if names:
-            self._file: DiskFile = disk.open_at(names[-1], self._position, segment_bytes)
+            self._file: DiskFile = disk.open_for_append(names[-1], self._position, segment_bytes)
             if not self._position:  # created, but nothing of it was durable
-                self._begin()
+                self._write_segment_header()
                 self._write()
             for name, end in unlinked:
-                self._link(name, end)
+                self._write_missing_next_record(name, end)
         else:
-            self._file = self._create(1)
+            self._file = self._create_segment(1)
 
     # ---- recovery
 
-    def _check_whole(self, names: list[str]) -> None:
+    def _check_no_segment_missing(self, names: list[str]) -> None:
         """Raise `CorruptError` if the log's beginning, its end or the whole log is missing."""
         if self._more:
-            raise data_lost(
-                f"{segment_name(number_of(names[-1]) + 1)} offset 0: the segment is missing, "
+            raise data_lost_error(
+                f"{segment_name(segment_number(names[-1]) + 1)} offset 0: the segment is missing, "
                 f"but {names[-1]} says that there is one"
             )
         if self._begins and not self.entries:  # of others a snapshot may hold what is missing
-            raise data_lost(
+            raise data_lost_error(
                 f"{names[0]} offset 0: the log holds no entry, and says that it begins "
                 f"at entry {self._begins}: a segment before is missing"
             )
         if not self._claimed:
-            require_new(self._disk.names())
-            require_reserved(self._disk)
+            require_new_directory(self._disk.file_names())
+            require_nonempty_segments(self._disk)
         last = self.entries[-1][1] if self.entries else 0
         if self._served is not None and last < self._served.index:
-            raise data_lost(
+            raise data_lost_error(
                 f"{names[-1]} offset {self._position}: the log ends at entry {last}, "
                 f"but {SERVED} says that it has reached entry {self._served.index}"
             )
 
-    def _replay(self, name: str, *, last: bool) -> int:
+    def _replay_segment(self, name: str, *, last: bool) -> int:
         data = self._disk.read(name)
         self._segments.append((name, 0))
         announced, self._more = self._more, False
         position = 0
-        for offset, kind, a, b, payload in records(data):
-            self._take(name, offset, kind, a, b, payload)
+        for offset, kind, a, b, payload in iter_records(data):
+            self._replay_record(name, offset, kind, a, b, payload)
             position = offset + HEAD_BYTES + len(payload)
         torn = torn_bytes(name, data, position, last=last)
         if last and not self._more:
-            self._check_end(name, data, position, announced=announced)
+            self._check_not_truncated(name, data, position, announced=announced)
         if torn:
             log.warning(
                 "truncated a torn write at the end of the log",
@@ -167,7 +167,9 @@ class Wal:
             )
         return position
 
-    def _check_end(self, name: str, data: bytes, position: int, *, announced: bool) -> None:
+    def _check_not_truncated(
+        self, name: str, data: bytes, position: int, *, announced: bool
+    ) -> None:
         """Refuse a last segment that was shortened or emptied; its good records end at `position`.
 
         Releases that write no SERVED truncate the segment behind its last record when they open it,
@@ -176,16 +178,18 @@ class Wal:
         served, size = self._served is not None, self._disk.size(name)
         cut_record = any(data[max(position, size - HEAD_BYTES) :])
         if size < self._segment_bytes and (cut_record or (served and position)):
-            raise data_lost(
+            raise data_lost_error(
                 f"{name} offset {position}: the segment was shortened to {size} bytes, "
                 f"of {self._segment_bytes} that were reserved"
             )
         if served and announced and not position:
-            raise data_lost(f"{name} offset 0: the segment is empty, but it has been written")
+            raise data_lost_error(f"{name} offset 0: the segment is empty, but it has been written")
 
-    def _take(self, name: str, position: int, kind: int, a: int, b: int, payload: bytes) -> None:
+    def _replay_record(
+        self, name: str, position: int, kind: int, a: int, b: int, payload: bytes
+    ) -> None:
         if kind == ENTRY:
-            self._take_entry(name, position, (payload, a, b))
+            self._replay_entry(name, position, (payload, a, b))
         elif kind == HARD:
             self.term, self.commit = a, max(self.commit, b)
             self.vote = payload.decode() or None
@@ -198,9 +202,9 @@ class Wal:
             self._first = self._begins = a
             self.entries = [(NOOP, a, b)]
             self.configurations = []
-            self._raise_highest(a)
+            self._update_highest_index(a)
         elif kind == META:
-            self._check_meta(msgspec.msgpack.decode(payload, type=Meta))
+            self._check_meta(msgspec.msgpack.decode(payload, type=WalMeta))
         elif kind == VOTER:
             self.fresh = False
         elif kind == NEXT:
@@ -210,22 +214,22 @@ class Wal:
         else:
             raise CorruptError(f"{name} offset {position}: record of unknown type {kind}")
 
-    def _take_entry(self, name: str, position: int, entry: Entry) -> None:
+    def _replay_entry(self, name: str, position: int, entry: Entry) -> None:
         if self.entries and entry[1] != self.entries[-1][1] + 1:
-            raise data_lost(
+            raise data_lost_error(
                 f"{name} offset {position}: entry {entry[1]} follows {self.entries[-1][1]}"
             )
-        self._add(entry)
+        self._add_entry(entry)
 
-    def _add(self, entry: Entry) -> None:
+    def _add_entry(self, entry: Entry) -> None:
         if not self.entries:
             self._first = entry[1]
         self.entries.append(entry)
         if entry[0][:1] == CONFIGURATION:
             self.configurations.append((entry[1], entry[0][1:]))
-        self._raise_highest(entry[1])
+        self._update_highest_index(entry[1])
 
-    def _check_meta(self, meta: Meta) -> None:
+    def _check_meta(self, meta: WalMeta) -> None:
         if meta.format != FORMAT:
             raise ConfigError(f"the log has format {meta.format}, this version reads {FORMAT}")
         if (meta.cluster, meta.member) != self._identity:
@@ -237,54 +241,54 @@ class Wal:
         self.fresh, self.member_id = meta.fresh, meta.id
         self.spare, self.base = meta.spare or self.spare, meta.base
 
-    def _raise_highest(self, index: int) -> None:
+    def _update_highest_index(self, index: int) -> None:
         name, highest = self._segments[-1]
         if index > highest:
             self._segments[-1] = (name, index)
 
     # ---- writing
 
-    def _create(self, number: int) -> DiskFile:
+    def _create_segment(self, number: int) -> DiskFile:
         name = segment_name(number)
         file = self._disk.create(name, self._segment_bytes)
         self._segments.append((name, 0))
         self._position = 0
-        self._begin()
+        self._write_segment_header()
         return file
 
-    def _begin(self) -> None:
+    def _write_segment_header(self) -> None:
         """Write the first records of a segment: it must be readable without older segments."""
-        self._meta()
-        self._hard()
+        self._buffer_meta_record()
+        self._buffer_hard_state()
         if self.entries:
-            self._record(FIRST, self._first)
+            self._buffer_record(FIRST, self._first)
         if self.written_ms:
-            self._record(TIME, self.written_ms)
+            self._buffer_record(TIME, self.written_ms)
 
-    def _meta(self) -> None:
+    def _buffer_meta_record(self) -> None:
         cluster, member = self._identity
-        meta = Meta(FORMAT, cluster, member, self.fresh, self.member_id, self.spare, self.base)
-        self._record(META, payload=msgspec.msgpack.encode(meta))
+        meta = WalMeta(FORMAT, cluster, member, self.fresh, self.member_id, self.spare, self.base)
+        self._buffer_record(META, payload=msgspec.msgpack.encode(meta))
 
-    def _record(self, kind: int, a: int = 0, b: int = 0, payload: bytes = b"") -> None:
-        self._buffer += parts(kind, a, b, payload)
+    def _buffer_record(self, kind: int, a: int = 0, b: int = 0, payload: bytes = b"") -> None:
+        self._buffer += encode_record_parts(kind, a, b, payload)
 
-    def _hard(self) -> None:
+    def _buffer_hard_state(self) -> None:
         self._written_commit, self._commit_waits = self.commit, 0
-        self._record(HARD, self.term, self.commit, (self.vote or "").encode())
+        self._buffer_record(HARD, self.term, self.commit, (self.vote or "").encode())
 
     def sync(self) -> None:
         """Write and fdatasync all buffered records. An `OSError` must stop the process."""
         if self._buffer:
             if self._commit_waits:
-                self._hard()
+                self._buffer_hard_state()
             if self._news:
-                self._stamp()
+                self._buffer_time_record()
             self._write()
             if self._position > self._segment_bytes:
-                self._roll()
+                self._roll_segment()
 
-    def _stamp(self) -> None:
+    def _buffer_time_record(self) -> None:
         """Add a TIME record for new entries, at most one a second.
 
         The file's mtime is of no use for this, because it changes with each start.
@@ -293,15 +297,15 @@ class Wal:
         now_ms = max(0, int(self._now() * 1000)) if self._now is not None else 0
         if abs(now_ms - self.written_ms) >= _STAMP_MS:
             self.written_ms = now_ms
-            self._record(TIME, now_ms)
+            self._buffer_record(TIME, now_ms)
 
     @property
-    def room_bytes(self) -> int:
+    def segment_free_bytes(self) -> int:
         """Return the bytes that can be written before another log segment is needed."""
         return self._segment_bytes - self._position
 
     @property
-    def durable(self) -> bool:
+    def is_durable(self) -> bool:
         """Whether all records are on the disk."""
         return not self._buffer
 
@@ -316,20 +320,20 @@ class Wal:
     def begin_segment(self) -> None:
         """End the current segment before it is full, so that `drop_before` can delete it."""
         self.sync()
-        self._roll()
+        self._roll_segment()
 
-    def _roll(self) -> None:
+    def _roll_segment(self) -> None:
         """Begin another segment; write NEXT to the full one once the new one is durable."""
         full = self._file
-        self._file = self._create(number_of(self._segments[-1][0]) + 1)
+        self._file = self._create_segment(segment_number(self._segments[-1][0]) + 1)
         self._write()
         full.append(NEXT_RECORD)
         full.sync()
         full.close()
 
-    def _link(self, name: str, end: int) -> None:
+    def _write_missing_next_record(self, name: str, end: int) -> None:
         """Append to the full segment `name` the NEXT record that a crash left unwritten."""
-        file = self._disk.open_at(name, end)
+        file = self._disk.open_for_append(name, end)
         file.append(NEXT_RECORD)
         file.sync()
         file.close()
@@ -338,13 +342,13 @@ class Wal:
         """Append an entry to the log; it is durable only after `sync`."""
         if self.entries and index != self.entries[-1][1] + 1:
             raise AssertionError(f"entry {index} does not follow {self.entries[-1][1]}")
-        self._record(ENTRY, index, term, command)
-        self._add((command, index, term))
+        self._buffer_record(ENTRY, index, term, command)
+        self._add_entry((command, index, term))
         self._news = True
 
-    def cut_from(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Truncate the log from `index` on, because a new leader's entries replace these."""
-        self._record(CUT, index)
+        self._buffer_record(CUT, index)
         self._drop_from(index)
 
     def drop_before(self, index: int) -> None:
@@ -355,12 +359,12 @@ class Wal:
             raise AssertionError(f"cannot drop all entries, up to {index}")
         self._drop_before(index)
         self._first = index
-        self._record(FIRST, index)
+        self._buffer_record(FIRST, index)
         self.sync()
         while len(self._segments) > 1 and self._segments[0][1] < index:
             self._disk.delete(self._segments.pop(0)[0])
 
-    def forget_before(self, index: int, tail_bytes: int) -> None:
+    def free_memory_before(self, index: int, tail_bytes: int) -> None:
         """Free the memory of entries before `index` but for the last `tail_bytes` of them.
 
         The files keep them: should the newest snapshot be damaged, they are read again.
@@ -378,8 +382,8 @@ class Wal:
         self._first = index
         self.entries = [(NOOP, index, term)]
         self.configurations = []
-        self._record(RESET, index, term)
-        self._raise_highest(index)
+        self._buffer_record(RESET, index, term)
+        self._update_highest_index(index)
         self.sync()
         while len(self._segments) > 1 and self._segments[0][1] < index:
             self._disk.delete(self._segments.pop(0)[0])
@@ -387,7 +391,7 @@ class Wal:
     def save_vote(self, term: int, vote: str | None) -> None:
         """Make term and vote durable at once; only then may other members learn them."""
         self.term, self.vote = term, vote
-        self._hard()
+        self._buffer_hard_state()
         self.sync()
 
     def save_commit(self) -> None:
@@ -398,27 +402,27 @@ class Wal:
         if self.commit > self._written_commit:
             self._commit_waits += 1
             if not self.alone or self._commit_waits > _LONE_WAITS:
-                self._hard()
+                self._buffer_hard_state()
 
     def become_voter(self) -> None:
         """Record that this member has the whole state, so that it may vote."""
         self.fresh = False
-        self._record(VOTER)
+        self._buffer_record(VOTER)
         self.sync()
 
-    def become_fresh(self, spare: int = 0) -> None:
+    def mark_data_lost(self, spare: int = 0) -> None:
         """Durably mark this disk as having lost data; `spare`, unless 0, is its proposed id."""
         self.fresh = True
         if spare:
             self.member_id, self.spare = 0, spare
-        self._meta()
+        self._buffer_meta_record()
         self.sync()
 
-    def identify(self, member_id: int) -> None:
+    def set_member_id(self, member_id: int) -> None:
         """Record this member's id, with the next sync."""
         if self.member_id != member_id:
             self.member_id = member_id
-            self._meta()
+            self._buffer_meta_record()
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if it is not in memory."""

@@ -30,13 +30,13 @@ Check = Callable[[messages.Answer], str]
 """Is given a store's cluster id, and returns why that store must not be used; "" if it may."""
 
 
-class LostError(UnavailableError):
+class ConnectionLostError(UnavailableError):
     """The connection ended before the answer came."""
 
 
-def _cluster_in(answer: messages.Answer) -> str:
+def _cluster_id_from_status(answer: messages.Answer) -> str:
     if not isinstance(answer, messages.Member):
-        raise ValueError("the store does not name its cluster")  # noqa: TRY004  # see `net.Handler`
+        raise ValueError("the store does not name its cluster")  # noqa: TRY004  # see `net.ConnectionHandler`
     return answer.cluster
 
 
@@ -65,10 +65,10 @@ class Channel:
         if self._check is not None:
             connection.send(_GREETING)
 
-    def ask(
+    def send_request(
         self, make_request: Callable[[int], messages.Request], deadline: float
     ) -> "asyncio.Future[messages.Answer]":
-        """Send a request; the future gets its answer, or `LostError`.
+        """Send a request; the future gets its answer, or `ConnectionLostError`.
 
         It gets `TimeoutError` soon after `deadline` (loop time). All requests share one timer,
         because a timer per request costs an eighth of a put.
@@ -77,12 +77,12 @@ class Channel:
         number = self._number
         future: asyncio.Future[messages.Answer] = self._loop.create_future()
         if not self.alive or self._connection is None:
-            future.set_exception(LostError(self._why_ended))
+            future.set_exception(ConnectionLostError(self._why_ended))
             return future
         self._pending[number] = future, deadline
         if not self._looks:
             self._looks = True
-            self._loop.call_later(_LOOK_S, self._give_up)
+            self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
         frame = messages.encode(make_request(number))
         if self._check is None:
             self._connection.send(frame)
@@ -90,10 +90,14 @@ class Channel:
             self._held[number] = frame
         return future
 
-    def published(self) -> int:
-        return self._connection.published() if self.alive and self._connection is not None else 0
+    def published_revision(self) -> int:
+        return (
+            self._connection.published_revision()
+            if self.alive and self._connection is not None
+            else 0
+        )
 
-    def _give_up(self) -> None:
+    def _fail_overdue_requests(self) -> None:
         """Fail the overdue requests, and set the timer again while requests are pending."""
         now = self._loop.time()
         for number in [n for n, (_, deadline) in self._pending.items() if deadline <= now]:
@@ -103,36 +107,36 @@ class Channel:
                 future.set_exception(TimeoutError())
         self._looks = bool(self._pending)
         if self._looks:
-            self._loop.call_later(_LOOK_S, self._give_up)
+            self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
 
     def frames(self, frames: Sequence[bytes]) -> None:
         for frame in frames:
             answer = messages.decode_answer(frame)
             if self._check is not None:
-                self._greeted(self._check, answer)
+                self._check_status_reply(self._check, answer)
                 continue
             future, _ = self._pending.pop(answer.id, _NOBODY)
             if future is not None and not future.done():
                 future.set_result(answer)
 
-    def _greeted(self, check: Check, status: messages.Answer) -> None:
+    def _check_status_reply(self, check: Check, status: messages.Answer) -> None:
         """Check the store's `status` reply: send the held requests, or fail them on a mismatch."""
         held, self._held = self._held, {}
         if why := check(status):
             self._why_ended = why
             self.close()
-            self.closed()
+            self.on_closed()
         elif self._connection is not None:
-            self._check, self.cluster = None, _cluster_in(status)
+            self._check, self.cluster = None, _cluster_id_from_status(status)
             for frame in held.values():
                 self._connection.send(frame)
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         self.alive = False
         pending, self._pending = self._pending, {}
         for future, _ in pending.values():
             if not future.done():
-                future.set_exception(LostError(self._why_ended))
+                future.set_exception(ConnectionLostError(self._why_ended))
                 future.exception()  # whoever asked may have gone
 
     def close(self) -> None:
@@ -174,7 +178,7 @@ class WatchStream:
             self._paused = True
             self._connection.pause()
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         self._ended = True
         self._wake()
         if self._timer is not None:
@@ -184,20 +188,20 @@ class WatchStream:
         """Return the stream's next message, waiting at most `timeout_s` seconds.
 
         Raises:
-            LostError: the connection ended, or the store is another cluster's.
+            ConnectionLostError: the connection ended, or the store is another cluster's.
             TimeoutError: nothing came for so long.
         """
         if self._check is not None:
             status = await self._next(timeout_s)
             if why := self._check(status):
-                raise LostError(why)
-            self._check, self.cluster = None, _cluster_in(status)
+                raise ConnectionLostError(why)
+            self._check, self.cluster = None, _cluster_id_from_status(status)
         return await self._next(timeout_s)
 
     async def _next(self, timeout_s: float) -> messages.Answer:
         while not self._answers:
             if self._ended:
-                raise LostError(_ENDED)
+                raise ConnectionLostError(_ENDED)
             await self._wait(timeout_s)
         answer = self._answers.popleft()
         if self._paused and not self._answers and self._connection is not None:
@@ -211,7 +215,7 @@ class WatchStream:
         self._waiter = loop.create_future()
         self._due = loop.time() + timeout_s
         if self._timer is None:
-            self._timer = loop.call_at(self._due, self._look)
+            self._timer = loop.call_at(self._due, self._check_deadline)
         try:
             await self._waiter
         finally:
@@ -221,14 +225,14 @@ class WatchStream:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    def _look(self) -> None:
+    def _check_deadline(self) -> None:
         """End the wait if it is overdue; otherwise set the timer for its deadline."""
         self._timer = None
         if self._waiter is None or self._waiter.done():
             return
         loop = asyncio.get_running_loop()
         if self._due > loop.time():
-            self._timer = loop.call_at(self._due, self._look)
+            self._timer = loop.call_at(self._due, self._check_deadline)
         else:
             self._waiter.set_exception(TimeoutError())
 
@@ -238,7 +242,7 @@ class WatchStream:
             self._connection.close()
 
 
-class Endpoints:
+class StoreEndpoints:
     """A client's store endpoints in order of preference, with their connections.
 
     A Unix socket in the first place is this machine's own store. Without a `pin`, stores of any
@@ -268,7 +272,7 @@ class Endpoints:
                 return endpoint
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
-    def bar(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
+    def mark_failed(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
         """Avoid a failed `endpoint` for `seconds`, and re-read the files that list endpoints."""
         if self._given != self._endpoints:
             self._endpoints = tuple(expand(self._given)) or self._endpoints
@@ -283,7 +287,7 @@ class Endpoints:
         async with self._dialling.setdefault(endpoint, asyncio.Lock()):
             channel = self.ready_channel(endpoint)
             if channel is None:
-                channel = Channel(self._check_of(endpoint))
+                channel = Channel(self._cluster_check_for(endpoint))
                 async with asyncio.timeout(_DIAL_S):
                     channel.attach(await self._network.dial(endpoint, channel))
                 self._channels[endpoint] = channel
@@ -292,33 +296,33 @@ class Endpoints:
     def ready_channel(self, endpoint: str) -> Channel | None:
         """Return the live request connection to `endpoint`, or None if there is none."""
         channel = self._channels.get(endpoint)
-        if channel is not None and self.has_left(channel.cluster):
+        if channel is not None and self.is_pinned_elsewhere(channel.cluster):
             channel.close()
         return channel if channel is not None and channel.alive else None
 
-    def has_left(self, cluster: str) -> bool:
+    def is_pinned_elsewhere(self, cluster: str) -> bool:
         """Tell whether the client is now pinned to a cluster id other than `cluster`."""
         return self._pin is not None and cluster not in (self._pin.cluster, "")
 
-    def _check_of(self, endpoint: str) -> Check | None:
+    def _cluster_check_for(self, endpoint: str) -> Check | None:
         return None if self._pin is None else partial(self._why_refused, self._pin, endpoint)
 
     def _why_refused(self, pin: ClusterPin, endpoint: str, status: messages.Answer) -> str:
         own = endpoint == self._given[0] and unix_path(endpoint) is not None
-        cluster = _cluster_in(status)
+        cluster = _cluster_id_from_status(status)
         if not pin.admits(endpoint, cluster, self._endpoints, own=own):
-            return pin.mismatch(cluster)
+            return pin.mismatch_message(cluster)
         lone = isinstance(status, messages.Member) and len(status.members) == 1
         if lone and pin.of_member and not own:
             return "it is a cluster of one, to which this machine's store does not belong"
         return ""
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         """Return the revision that the preferred store publishes in shared memory, or 0."""
         channel = self._channels.get(self._endpoints[0])
-        return channel.published() if channel is not None else 0
+        return channel.published_revision() if channel is not None else 0
 
-    async def stream(
+    async def open_stream(
         self, endpoint: str, request: messages.Watch | messages.SnapshotGet
     ) -> WatchStream:
         """Open a new connection to `endpoint`, and start the watch or snapshot `request` on it.
@@ -326,7 +330,7 @@ class Endpoints:
         Raises:
             OSError, TimeoutError: it cannot be made.
         """
-        stream = WatchStream(self._check_of(endpoint))
+        stream = WatchStream(self._cluster_check_for(endpoint))
         async with asyncio.timeout(_DIAL_S):
             stream.begin(await self._network.dial(endpoint, stream), request)
         return stream

@@ -36,11 +36,11 @@ from wherry.store.mvcc.entry import (
     SESSION_EXPIRED,
     Alarm,
     Command,
+    CommandOrigin,
     Compact,
     Forget,
     Grant,
     Granted,
-    Origin,
     Outcome,
     Refused,
     Register,
@@ -49,21 +49,21 @@ from wherry.store.mvcc.entry import (
     SessionExpiredError,
     Transacted,
     encode_command,
-    refusal,
-    transaction,
+    refusal_error,
+    transaction_command,
     txn_result,
 )
 from wherry.store.mvcc.operation import RangeOp
-from wherry.store.paging import read_whole
+from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
-from wherry.store.rpc.channel import Endpoints, WatchStream
+from wherry.store.rpc.channel import StoreEndpoints, WatchStream
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.pin import ClusterPin
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
 _PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
-_MakeCommand = Callable[[Origin], Command]
+_MakeCommand = Callable[[CommandOrigin], Command]
 
 
 class StoreClient:
@@ -86,7 +86,7 @@ class StoreClient:
         timeout_s: float = 10.0,
         pin: ClusterPin | None = None,
     ) -> None:
-        self._endpoints = Endpoints(endpoints, network, pin or ClusterPin())
+        self._endpoints = StoreEndpoints(endpoints, network, pin or ClusterPin())
         self._rng = rng
         self._timeout_s = timeout_s
         self._session = 0
@@ -97,7 +97,7 @@ class StoreClient:
 
     # ---- asking
 
-    async def _ask(
+    async def _request_with_failover(
         self, make_request: Callable[[int], messages.Request], *, timeout_s: float | None = None
     ) -> tuple[messages.Answer, int]:
         """Send a request with retries and failover; return the answer and the attempt count.
@@ -115,7 +115,7 @@ class StoreClient:
             attempts += 1
             now = loop.time()
             endpoint = self._endpoints.pick(now)
-            answer, failure = await self._attempt(
+            answer, failure = await self._try_endpoint(
                 endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S)
             )
             if answer is not None:
@@ -129,7 +129,7 @@ class StoreClient:
                 backoff = Backoff(self._rng, first_s=0.005, most_s=0.2)  # a hand-over takes 10 ms
             await asyncio.sleep(min(backoff.next_s(), left_s))
 
-    async def _attempt(
+    async def _try_endpoint(
         self,
         endpoint: str,
         make_request: Callable[[int], messages.Request],
@@ -145,16 +145,16 @@ class StoreClient:
             if channel is None:
                 async with asyncio.timeout_at(deadline):
                     channel = await self._endpoints.channel(endpoint)
-            answer = await channel.ask(make_request, patience)
+            answer = await channel.send_request(make_request, patience)
         except (OSError, TimeoutError, UnavailableError) as error:
-            self._endpoints.bar(endpoint)
+            self._endpoints.mark_failed(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
         if isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
-            self._endpoints.bar(endpoint, 0.1)
+            self._endpoints.mark_failed(endpoint, 0.1)
             return None, f"{endpoint}: {answer.message}"
         return answer, ""
 
-    async def _command(self, make: _MakeCommand) -> Outcome:
+    async def _propose_exactly_once(self, make: _MakeCommand) -> Outcome:
         """Propose a command and have it applied exactly once.
 
         Raises:
@@ -167,7 +167,7 @@ class StoreClient:
             self._outstanding[seq] = None
             try:
                 oldest = next(iter(self._outstanding))
-                command = encode_command(make(Origin(session, seq, oldest)))
+                command = encode_command(make(CommandOrigin(session, seq, oldest)))
                 outcome, attempts = await self._propose(command)
             finally:
                 del self._outstanding[seq]
@@ -177,18 +177,18 @@ class StoreClient:
                         self._session = 0
                     if attempts == 1:
                         continue  # it was certainly not applied
-                raise refusal(outcome)
+                raise refusal_error(outcome)
             return outcome
 
     async def _propose(
         self, command: bytes, *, timeout_s: float | None = None
     ) -> tuple[Outcome, int]:
-        answer, attempts = await self._ask(
+        answer, attempts = await self._request_with_failover(
             lambda number: messages.Propose(number, command), timeout_s=timeout_s
         )
         if isinstance(answer, messages.Result):
             return answer.outcome, attempts
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     async def _open_session(self) -> int:
         async with self._opening:
@@ -203,10 +203,10 @@ class StoreClient:
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
         if request.end is None:
-            return await self._page(request, serializable=serializable)
-        return await read_whole(partial(self._page, serializable=serializable), request)
+            return await self._read_page(request, serializable=serializable)
+        return await read_all_pages(partial(self._read_page, serializable=serializable), request)
 
-    async def _page(self, request: Range, *, serializable: bool) -> RangeResult:
+    async def _read_page(self, request: Range, *, serializable: bool) -> RangeResult:
         op = RangeOp(
             request.key,
             request.end,
@@ -215,13 +215,15 @@ class StoreClient:
             request.keys_only,
             request.count_only,
         )
-        answer, _ = await self._ask(lambda number: messages.Read(number, op, serializable))
+        answer, _ = await self._request_with_failover(
+            lambda number: messages.Read(number, op, serializable)
+        )
         if isinstance(answer, messages.Found):
             return answer.result
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     def known_revision(self) -> int:
-        return self._endpoints.published()
+        return self._endpoints.published_revision()
 
     async def txn(
         self,
@@ -229,8 +231,8 @@ class StoreClient:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        outcome = await self._command(
-            lambda origin: transaction(origin, compares, success, failure)
+        outcome = await self._propose_exactly_once(
+            lambda origin: transaction_command(origin, compares, success, failure)
         )
         if not isinstance(outcome, Transacted):
             raise TypeError(f"a transaction gave {outcome!r}")
@@ -247,12 +249,12 @@ class StoreClient:
             endpoint = self._endpoints.pick(asyncio.get_running_loop().time())
             stream: WatchStream | None = None
             try:
-                stream = await self._endpoints.stream(
+                stream = await self._endpoints.open_stream(
                     endpoint, messages.Watch(1, key, end, position, progress_s)
                 )
                 while True:
                     answer = await stream.next(2 * progress_s + 2.0)
-                    if self._endpoints.has_left(stream.cluster):
+                    if self._endpoints.is_pinned_elsewhere(stream.cluster):
                         break
                     if isinstance(answer, messages.Batch):
                         backoff.reset()
@@ -260,60 +262,64 @@ class StoreClient:
                             position = answer.revision
                             yield WatchBatch(answer.revision, answer.events)
                     elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
-                        self._endpoints.bar(endpoint)
+                        self._endpoints.mark_failed(endpoint)
                         break
                     else:
-                        raise _error(answer)
+                        raise _error_from_answer(answer)
             except (OSError, TimeoutError, UnavailableError):
-                self._endpoints.bar(endpoint)
+                self._endpoints.mark_failed(endpoint)
             finally:
                 if stream is not None:
                     stream.close()
             await asyncio.sleep(backoff.next_s())
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        outcome = await self._command(lambda origin: Grant(origin, ttl_s, lease))
+        outcome = await self._propose_exactly_once(lambda origin: Grant(origin, ttl_s, lease))
         if not isinstance(outcome, Granted):
             raise TypeError(f"a grant gave {outcome!r}")
         return outcome.lease
 
     async def lease_keepalive(self, lease: int) -> int:
-        answer, _ = await self._ask(lambda number: messages.KeepAlive(number, lease))
+        answer, _ = await self._request_with_failover(
+            lambda number: messages.KeepAlive(number, lease)
+        )
         if isinstance(answer, messages.LeaseState):
             return answer.ttl_s
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     async def lease_revoke(self, lease: int) -> None:
-        await self._command(lambda origin: Revoke(origin, lease))
+        await self._propose_exactly_once(lambda origin: Revoke(origin, lease))
 
     async def compact(self, revision: int) -> None:
-        await self._command(lambda origin: Compact(origin, revision))
+        await self._propose_exactly_once(lambda origin: Compact(origin, revision))
 
     # ---- beyond `Store`
 
     async def lease_state(self, lease: int) -> messages.LeaseState:
         """Return a lease's TTL and the seconds it has left; raises `LeaseNotFoundError`."""
-        answer, _ = await self._ask(lambda number: messages.LeaseGet(number, lease))
+        answer, _ = await self._request_with_failover(
+            lambda number: messages.LeaseGet(number, lease)
+        )
         if isinstance(answer, messages.LeaseState):
             return answer
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
-    async def alarm(self, member: int, kind: int, *, active: bool) -> None:
+    async def set_alarm(self, member: int, kind: int, *, active: bool) -> None:
         """Raise (`active`) or clear the alarm `kind`, such as NOSPACE, for a member id."""
-        await self._command(lambda origin: Alarm(origin, member, kind, active))
+        await self._propose_exactly_once(lambda origin: Alarm(origin, member, kind, active))
 
     async def status(self) -> messages.Member:
         """Return the Raft status and revisions of the member that answers."""
-        answer, _ = await self._ask(messages.Status)
+        answer, _ = await self._request_with_failover(messages.Status)
         if isinstance(answer, messages.Member):
             return answer
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     async def purge(self) -> None:
         """Ask the preferred member, once, to remove compacted values from its disk."""
         now = asyncio.get_running_loop().time()
         endpoint = self._endpoints.pick(now)
-        answer, why = await self._attempt(
+        answer, why = await self._try_endpoint(
             endpoint, messages.Purge, now + self._timeout_s, now + _PURGE_S
         )
         if answer is None:
@@ -325,19 +331,23 @@ class StoreClient:
         With `serializable`, a member whose disk is new knows only the members in its flags, and
         none of the later changes.
         """
-        answer, _ = await self._ask(lambda number: messages.ListMembers(number, serializable))
+        answer, _ = await self._request_with_failover(
+            lambda number: messages.ListMembers(number, serializable)
+        )
         if isinstance(answer, messages.Members):
             return answer.members
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
         """Change the members; return the new list of members, or the refusal."""
-        answer, _ = await self._ask(lambda number: messages.ChangeMembers(number, change))
+        answer, _ = await self._request_with_failover(
+            lambda number: messages.ChangeMembers(number, change)
+        )
         if isinstance(answer, messages.Members):
             return answer.members
         if isinstance(answer, messages.MembersRefused):
             return MemberError(answer.code, answer.message)
-        raise _error(answer)
+        raise _error_from_answer(answer)
 
     async def close(self) -> None:
         """Close all connections, after a short attempt to end the session."""
@@ -348,7 +358,7 @@ class StoreClient:
         self._endpoints.close()
 
 
-def _error(answer: messages.Answer) -> Exception:
+def _error_from_answer(answer: messages.Answer) -> Exception:
     """Return the exception for a failure or an answer of an unexpected type."""
     if not isinstance(answer, messages.Failed):
         return TypeError(f"the store answered {answer!r}")

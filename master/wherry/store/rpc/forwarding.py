@@ -11,16 +11,16 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.store.mvcc.entry import Outcome
-from wherry.store.raft.machine import Lost
+from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RaftNode
 from wherry.store.rpc import messages
 
 _ANSWER_S: Final = 5.0  # the leader has so long
-Answered = Callable[[messages.Between | Lost], None]
+Answered = Callable[[messages.Between | NoResult], None]
 
 
 @dataclass(frozen=True, slots=True)
-class _Pending:
+class _PendingRequest:
     leader: str
     deadline: float
     answered: Answered
@@ -32,31 +32,35 @@ class Forwarder:
     def __init__(self, node: RaftNode[Outcome], clock: Clock, rng: Random) -> None:
         self._node = node
         self._clock = clock
-        self._pending: dict[int, _Pending] = {}
+        self._pending: dict[int, _PendingRequest] = {}
         self._last = rng.getrandbits(48)  # answers to an earlier life fit no request
 
     @property
-    def waiting(self) -> bool:
+    def has_pending_requests(self) -> bool:
         """Whether any request waits for its answer."""
         return bool(self._pending)
 
-    def ask(self, request: Callable[[int], messages.Between], answered: Answered) -> None:
+    def forward_request(
+        self, request: Callable[[int], messages.Between], answered: Answered
+    ) -> None:
         """Send a request to the leader under a new number; `answered` gets the answer."""
         leader = self._node.leader
         self._last += 1
         number = self._last
-        if leader is None or not self._node.send(leader, messages.encode(request(number))):
-            answered(Lost.NOT_LEADER)
+        if leader is None or not self._node.send_payload(leader, messages.encode(request(number))):
+            answered(NoResult.NOT_LEADER)
             return
-        self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)
+        self._pending[number] = _PendingRequest(
+            leader, self._clock.monotonic() + _ANSWER_S, answered
+        )
 
-    def take(self, answer: messages.Between) -> None:
+    def handle_answer(self, answer: messages.Between) -> None:
         """Pass the leader's `answer` to the callback of its request, if that still waits."""
         pending = self._pending.pop(answer.id, None)
         if pending is not None:
             pending.answered(answer)
 
-    def give_up(self) -> None:
+    def fail_stale_requests(self) -> None:
         """Fail forwarded requests with UNKNOWN if they are overdue or the leader has changed."""
         if not self._pending:
             return
@@ -64,34 +68,34 @@ class Forwarder:
         for number, one in list(self._pending.items()):
             if one.leader != leader or one.deadline < now:
                 del self._pending[number]
-                one.answered(Lost.UNKNOWN)
+                one.answered(NoResult.UNKNOWN)
 
 
-def lost(answer: messages.Between | Lost) -> Lost:
-    """Return `answer` if it is a `Lost`; any unexpected message becomes `Lost.UNKNOWN`."""
-    return answer if isinstance(answer, Lost) else Lost.UNKNOWN
+def as_lost(answer: messages.Between | NoResult) -> NoResult:
+    """Return `answer` if it is a `NoResult`; any unexpected message becomes `NoResult.UNKNOWN`."""
+    return answer if isinstance(answer, NoResult) else NoResult.UNKNOWN
 
 
-def result_answer(number: int, got: Outcome | Lost) -> messages.Result | messages.Failed:
+def result_answer(number: int, got: Outcome | NoResult) -> messages.Result | messages.Failed:
     """Return the message that answers a forwarded proposal."""
-    if isinstance(got, Lost):
+    if isinstance(got, NoResult):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Result(number, got)
 
 
-def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Failed:
+def index_answer(number: int, got: int | NoResult) -> messages.Index | messages.Failed:
     """Return the message that answers a forwarded ReadIndex request."""
-    if isinstance(got, Lost):
+    if isinstance(got, NoResult):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Index(number, got)
 
 
 def lease_answer(
-    number: int, got: messages.LeaseState | Lost | None
+    number: int, got: messages.LeaseState | NoResult | None
 ) -> messages.LeaseState | messages.Failed:
     """Return the message that answers a forwarded request about a lease."""
     if got is None:
         return messages.Failed(number, messages.LEASE_NOT_FOUND)
-    if isinstance(got, Lost):
+    if isinstance(got, NoResult):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.LeaseState(number, got.ttl_s, got.remaining_s)

@@ -1,6 +1,6 @@
 """Connections that carry length-prefixed frames, for clients, servers and members.
 
-A frame is a 4-byte big-endian length and that many bytes. `Network` is the seam: `Sockets`
+A frame is a 4-byte big-endian length and that many bytes. `Network` is the seam: `SocketNetwork`
 is the real one (Unix sockets for the same machine, TCP with TLS 1.3 and certificates on both
 sides for the rest); the simulated world has one in memory.
 
@@ -33,7 +33,7 @@ _USER_TIMEOUT_MS: Final = 5000  # unacknowledged for so long: the other machine 
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class PeerIdentity:
     """A TLS peer's identity: its certificate's common name, organizations and SANs."""
 
     user: str
@@ -41,14 +41,14 @@ class Identity:
     hosts: frozenset[str] = frozenset()
 
 
-class Handler(Protocol):
+class ConnectionHandler(Protocol):
     """The callbacks of a connection. A handler that raises `ValueError` ends the connection."""
 
     def frames(self, frames: Sequence[bytes]) -> None:
         """Handle the complete frames that have just arrived on the connection."""
         ...
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         """Called once when the connection has ended, for whatever reason."""
         ...
 
@@ -57,7 +57,7 @@ class Connection(Protocol):
     """A bidirectional connection that carries length-prefixed frames."""
 
     @property
-    def identity(self) -> Identity | None:
+    def identity(self) -> PeerIdentity | None:
         """Return the identity in the peer's certificate; None on a local socket."""
         ...
 
@@ -70,11 +70,11 @@ class Connection(Protocol):
         """Queue a frame; dropped when the connection has ended."""
         ...
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         """Return the revision that the peer store publishes in shared memory; 0 if unknown."""
         ...
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         """Wait until the peer has read the sent data; returns at once when the connection ends."""
         ...
 
@@ -99,13 +99,13 @@ class Listener(Protocol):
         ...
 
 
-Accept = Callable[[Connection], Handler]
+Accept = Callable[[Connection], ConnectionHandler]
 
 
 class Network(Protocol):
     """Dials and listens on store endpoints, over real sockets or in a simulation."""
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         """Connect to `endpoint`; `handler` gets the frames that arrive.
 
         Raises:
@@ -133,7 +133,7 @@ class _Stream(asyncio.Protocol):
         self._trust = trust
         self.refusal = ""
         self._loop = asyncio.get_running_loop()
-        self._handler: Handler | None = None
+        self._handler: ConnectionHandler | None = None
         self._transport: asyncio.Transport | None = None
         self._input = bytearray()
         self._output: list[bytes] = []
@@ -141,7 +141,7 @@ class _Stream(asyncio.Protocol):
         self._flushing = False
         self._writable: asyncio.Future[None] | None = None
         self._page: RevisionView | None = None
-        self.identity: Identity | None = None
+        self.identity: PeerIdentity | None = None
 
     # ---- asyncio.Protocol
 
@@ -149,7 +149,7 @@ class _Stream(asyncio.Protocol):
         stream = cast(asyncio.Transport, transport)  # uvloop's is one by duck type only
         self._transport = stream
         stream.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
-        self.identity = _identity(transport.get_extra_info("peercert"))
+        self.identity = _parse_identity(transport.get_extra_info("peercert"))
         sock = transport.get_extra_info("socket")
         is_tcp = sock is not None and sock.family != socket.AF_UNIX
         if is_tcp and hasattr(socket, "TCP_USER_TIMEOUT"):
@@ -210,7 +210,7 @@ class _Stream(asyncio.Protocol):
         self.resume_writing()
         handler, self._handler = self._handler, None
         if handler is not None:
-            handler.closed()
+            handler.on_closed()
 
     # ---- Connection
 
@@ -219,12 +219,12 @@ class _Stream(asyncio.Protocol):
         transport = self._transport
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
-    def watch_revision(self, path: Path) -> None:
-        """Map the peer store's shared revision file at `path`, for `published` to read."""
+    def map_revision_file(self, path: Path) -> None:
+        """Map the peer store's shared revision file at `path`, for `published_revision` to read."""
         if self._transport is not None:
             self._page = map_revision(path, self._transport.get_extra_info("socket").fileno())
 
-    def published(self) -> int:
+    def published_revision(self) -> int:
         return self._page.revision() if self._page is not None else 0
 
     def send(self, frame: bytes) -> None:
@@ -243,7 +243,7 @@ class _Stream(asyncio.Protocol):
         if self._transport is not None and output:
             self._transport.write(b"".join(output))
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         self._flush()
         if self._writable is not None:
             await asyncio.shield(self._writable)
@@ -266,18 +266,18 @@ class _Stream(asyncio.Protocol):
             self._transport.abort()
 
 
-def _identity(certificate: dict[str, Any] | None) -> Identity | None:
+def _parse_identity(certificate: dict[str, Any] | None) -> PeerIdentity | None:
     if not certificate:
         return None
     subject = [pair for part in certificate.get("subject", ()) for pair in part]
     users = [value for name, value in subject if name == "commonName"]
     groups = tuple(value for name, value in subject if name == "organizationName")
     hosts = frozenset(value for _, value in certificate.get("subjectAltName", ()))
-    return Identity(users[-1] if users else "", groups, hosts)
+    return PeerIdentity(users[-1] if users else "", groups, hosts)
 
 
 @dataclass(frozen=True, slots=True)
-class Sockets:
+class SocketNetwork:
     """The real `Network`: Unix sockets, and TCP with mutual TLS if contexts are given.
 
     With `trust`, peers are refused once their CA has been removed from the CA file.
@@ -287,20 +287,20 @@ class Sockets:
     client_tls: ssl.SSLContext | None = None
     trust: PeerTrust | None = None
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         loop = asyncio.get_running_loop()
         stream = _Stream(lambda _: handler, self.trust, dialled=True)
         path = unix_path(endpoint)
         if path is not None:
             await loop.create_unix_connection(lambda: stream, path)
-            stream.watch_revision(revision_file(path))
+            stream.map_revision_file(revision_file(path))
         else:
-            host, port = host_port(endpoint)
+            host, port = split_host_port(endpoint)
             await loop.create_connection(
                 lambda: stream,
                 host,
                 port,
-                ssl=_needed(self.client_tls),
+                ssl=_require_tls_context(self.client_tls),
                 server_hostname=host,
                 ssl_handshake_timeout=3.0,
             )
@@ -314,12 +314,12 @@ class Sockets:
         try:
             if path is not None:
                 return await self._listen_unix(loop, path, accept)
-            host, port = host_port(endpoint)
+            host, port = split_host_port(endpoint)
             return await loop.create_server(
                 lambda: _Stream(accept, self.trust),
                 host,
                 port,
-                ssl=_needed(self.server_tls),
+                ssl=_require_tls_context(self.server_tls),
                 ssl_handshake_timeout=5.0,
             )
         except OSError as error:
@@ -355,7 +355,7 @@ class _UnixListener:
                 self._path.unlink()
 
 
-def _needed(context: ssl.SSLContext | None) -> ssl.SSLContext:
+def _require_tls_context(context: ssl.SSLContext | None) -> ssl.SSLContext:
     if context is None:
         raise ConfigError("TCP needs certificates: give --ca-file, --cert-file and --key-file")
     return context
@@ -366,7 +366,7 @@ def unix_path(endpoint: str) -> str | None:
     return endpoint.removeprefix("unix://") if endpoint.startswith("unix://") else None
 
 
-def host_port(endpoint: str) -> tuple[str, int]:
+def split_host_port(endpoint: str) -> tuple[str, int]:
     """Split `host:port`, `[v6]:port`.
 
     Raises:
@@ -389,6 +389,6 @@ def parse_cluster(text: str) -> dict[str, str]:
         name, separator, address = part.strip().partition("=")
         if not separator or not name or name in members:
             raise ConfigError(f"cannot read {text!r}: expected NAME=HOST:PORT,... without repeats")
-        host_port(address)
+        split_host_port(address)
         members[name] = address
     return members

@@ -27,11 +27,11 @@ from typing import Final
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.store.members.membership import REMOVED, Configuration
-from wherry.store.raft.link import Receiver
-from wherry.store.raft.machine import Joined
+from wherry.store.members.membership import REMOVED, MemberConfiguration
+from wherry.store.raft.link import LinkReceiver
+from wherry.store.raft.machine import JoinResult
 from wherry.store.raft.message import Append, Message, SnapshotChunk, decode, encode
-from wherry.store.rpc.net import Connection, Handler, Identity, Listener, Network
+from wherry.store.rpc.net import Connection, ConnectionHandler, Listener, Network, PeerIdentity
 
 log = logging.getLogger(__name__)
 
@@ -116,13 +116,13 @@ class NetworkLink:
         self._address = advertise or listen
         self._rng = rng
         self._outgoing: dict[str, Connection] = {}
-        self._incoming: dict[str, Incoming] = {}
+        self._incoming: dict[str, IncomingHandler] = {}
         self._foreign: dict[str, str] = {}  # members of other clusters that were logged
         self._changed = asyncio.Event()
         self._alone = not peers
-        self.receiver: Receiver | None = None
+        self.receiver: LinkReceiver | None = None
 
-    def follow(self, configuration: Configuration) -> None:
+    def set_peers(self, configuration: MemberConfiguration) -> None:
         self._peers = {
             one.name: one.peer or self._given.get(one.name, "")
             for one in configuration.members
@@ -145,7 +145,7 @@ class NetworkLink:
         connection.send(encode(message))
         return True
 
-    async def run(self, receiver: Receiver) -> None:
+    async def run(self, receiver: LinkReceiver) -> None:
         self.receiver = receiver
         listener: Listener | None = None
         tasks: dict[str, asyncio.Task[None]] = {}
@@ -155,9 +155,9 @@ class NetworkLink:
                 while True:
                     self._changed.clear()
                     if listener is None and not self._alone:
-                        listener = await self._open(first=first)
+                        listener = await self._open_listener(first=first)
                     elif listener is None:
-                        listener = await self._open_alone()
+                        listener = await self._try_open_listener()
                     first = False
                     for member in {**self._guests, **self._peers}:
                         if member not in tasks or tasks[member].done():
@@ -175,7 +175,7 @@ class NetworkLink:
             self._outgoing.clear()
             self._incoming.clear()
 
-    async def _open(self, *, first: bool) -> Listener:
+    async def _open_listener(self, *, first: bool) -> Listener:
         """Listen for members; if that fails, raise on the `first` attempt, else keep retrying."""
         while True:
             try:
@@ -186,7 +186,7 @@ class NetworkLink:
                 log.error("cannot listen for members", extra={"why": str(error)})  # noqa: TRY400  # no traceback: it is the port
                 await asyncio.sleep(_LISTEN_AGAIN_S)
 
-    async def _open_alone(self) -> Listener | None:
+    async def _try_open_listener(self) -> Listener | None:
         """Try to listen for members; return None on failure, as a lone member can do without."""
         try:
             return await self._network.listen(self._listen, self._accept)
@@ -196,7 +196,7 @@ class NetworkLink:
 
     # ---- outgoing
 
-    async def _keep_connected(self, member: str, receiver: Receiver) -> None:
+    async def _keep_connected(self, member: str, receiver: LinkReceiver) -> None:
         while True:
             endpoint = self._peers.get(member) or self._guests.get(member)
             if not endpoint:
@@ -204,23 +204,23 @@ class NetworkLink:
             await self._connect(member, endpoint, receiver)
             await asyncio.sleep(self._rng.uniform(*_REDIAL_S))
 
-    async def _connect(self, member: str, endpoint: str, receiver: Receiver) -> None:
-        outgoing = _Outgoing()
+    async def _connect(self, member: str, endpoint: str, receiver: LinkReceiver) -> None:
+        outgoing = _OutgoingHandler()
         connection: Connection | None = None
         try:
             async with asyncio.timeout(_DIAL_S):
                 connection = await self._network.dial(endpoint, outgoing)
-                connection.send(_encode(self._hello(member)))
+                connection.send(_encode(self._build_hello(member)))
                 answer = await outgoing.welcome
             if isinstance(answer, Refused) and answer.removed:
-                receiver.removed()
+                receiver.on_removed()
             if not isinstance(answer, Hello):
                 raise ValueError(f"{member} refuses: {answer}")  # noqa: TRY004, TRY301  # the peer's fault
-            self._check(answer, connection.identity, member)
-            if not receiver.introduced(member, answer.committed_members):
+            self._check_hello(answer, connection.identity, member)
+            if not receiver.check_peer_membership(member, answer.committed_members):
                 return
             self._outgoing[member] = connection
-            receiver.connected(member)
+            receiver.on_connected(member)
             await outgoing.end
         except (OSError, TimeoutError, ValueError) as error:
             log.debug("cannot reach member", extra={"member": member, "why": str(error)})
@@ -229,28 +229,28 @@ class NetworkLink:
                 connection.close()
                 if self._outgoing.get(member) is connection:
                     del self._outgoing[member]
-                    receiver.disconnected(member)
+                    receiver.on_disconnected(member)
 
-    def _hello(self, to: str) -> Hello:
+    def _build_hello(self, to: str) -> Hello:
         receiver = self.receiver
         number, members = (receiver.member_id, receiver.committed_members) if receiver else (0, b"")
         return Hello(PROTOCOL, self._cluster, self._name, to, number, self._address, members)
 
-    def _check(self, hello: Hello, identity: Identity | None, member: str) -> None:
+    def _check_hello(self, hello: Hello, identity: PeerIdentity | None, member: str) -> None:
         """Raise `ValueError` unless `hello` is from `member` of this cluster, addressed to us."""
         if (hello.protocol, hello.cluster) != (PROTOCOL, self._cluster):
             raise ValueError(f"{hello.member!r} is of cluster {hello.cluster!r}")
         if hello.member != member or hello.to != self._name:
             raise ValueError(f"{hello.member!r} wants {hello.to!r}")
-        if identity is not None and not names_member(identity, member):
+        if identity is not None and not is_member_certificate(identity, member):
             raise ValueError(f"the certificate of {identity.user!r} does not name {member!r}")
 
     # ---- incoming
 
-    def _accept(self, connection: Connection) -> Handler:
-        return Incoming(self, connection)
+    def _accept(self, connection: Connection) -> ConnectionHandler:
+        return IncomingHandler(self, connection)
 
-    def welcome(self, incoming: "Incoming", data: bytes) -> str:
+    def handle_handshake(self, incoming: "IncomingHandler", data: bytes) -> str:
         """Check an incoming connection's first frame; return the member's name, "" for a joiner.
 
         Raises:
@@ -259,9 +259,11 @@ class NetworkLink:
         hello = _decode_first.decode(data)
         connection, receiver = incoming.connection, self.receiver
         if isinstance(hello, Join):
-            self._admit(connection, hello)
+            self._handle_join(connection, hello)
             return ""
-        named = connection.identity is None or names_member(connection.identity, hello.member)
+        named = connection.identity is None or is_member_certificate(
+            connection.identity, hello.member
+        )
         if named and hello.cluster != self._cluster:  # after a restore, old members keep dialling
             if self._foreign.get(hello.member) != hello.cluster:
                 why = f"{hello.member!r} is of cluster {hello.cluster!r}"
@@ -269,8 +271,10 @@ class NetworkLink:
             self._foreign[hello.member] = hello.cluster
             connection.close()
             return ""
-        self._check(hello, connection.identity, hello.member)
-        if receiver is None or not receiver.introduced(hello.member, hello.committed_members):
+        self._check_hello(hello, connection.identity, hello.member)
+        if receiver is None or not receiver.check_peer_membership(
+            hello.member, hello.committed_members
+        ):
             raise ValueError("this member has stopped")
         if receiver.was_removed(hello.id) and not receiver.was_replaced(
             hello.member, hello.address
@@ -286,35 +290,35 @@ class NetworkLink:
         self._incoming[hello.member] = incoming
         if older is not None:
             older.connection.close()
-        connection.send(_encode(self._hello(hello.member)))
+        connection.send(_encode(self._build_hello(hello.member)))
         return hello.member
 
-    def _admit(self, connection: Connection, request: Join) -> None:
+    def _handle_join(self, connection: Connection, request: Join) -> None:
         if request.protocol != PROTOCOL:
             raise ValueError(f"{request.member!r} speaks version {request.protocol}")
         identity = connection.identity
-        if identity is not None and not names_member(identity, request.member):
+        if identity is not None and not is_member_certificate(identity, request.member):
             raise ValueError(f"the certificate does not name {request.member!r}")
 
-        def answer(got: Joined | str) -> None:
-            if isinstance(got, Joined):
+        def send_join_answer(got: JoinResult | str) -> None:
+            if isinstance(got, JoinResult):
                 connection.send(_encode(Welcome(self._cluster, got.id, got.base)))
             else:
                 connection.send(_encode(Refused(got)))
 
         if self.receiver is not None:
-            self.receiver.join(request.member, request.address, answer)
+            self.receiver.handle_join(request.member, request.address, send_join_answer)
 
-    def ended(self, member: str, incoming: "Incoming") -> None:
+    def on_incoming_closed(self, member: str, incoming: "IncomingHandler") -> None:
         """Forget the ended incoming connection from `member`, and notify the Raft node."""
         if self._incoming.get(member) is incoming:
             del self._incoming[member]
             self._guests.pop(member, None)
             if self.receiver is not None:
-                self.receiver.hung_up(member)
+                self.receiver.on_incoming_closed(member)
 
 
-class _Outgoing:
+class _OutgoingHandler:
     """Handles an outgoing connection, on which the peer sends one answer and nothing more."""
 
     def __init__(self) -> None:
@@ -327,14 +331,14 @@ class _Outgoing:
             raise ValueError("unexpected data after the welcome message")
         self.welcome.set_result(_decode_answer.decode(frames[0]))
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         if not self.welcome.done():
             self.welcome.set_exception(ConnectionResetError("no welcome"))
         if not self.end.done():
             self.end.set_result(None)
 
 
-class Incoming:
+class IncomingHandler:
     """Handles a connection that another member dialled: its `Hello`, then Raft messages."""
 
     def __init__(self, link: NetworkLink, connection: Connection) -> None:
@@ -346,13 +350,13 @@ class Incoming:
         receiver = self._link.receiver
         for frame in frames:
             if not self._member:
-                self._member = self._link.welcome(self, frame)
+                self._member = self._link.handle_handshake(self, frame)
             elif receiver is not None:
                 receiver.receive(self._member, decode(frame))
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         if self._member:
-            self._link.ended(self._member, self)
+            self._link.on_incoming_closed(self._member, self)
 
 
 async def ask_to_join(network: Network, endpoint: str, name: str, address: str) -> Welcome | str:
@@ -361,7 +365,7 @@ async def ask_to_join(network: Network, endpoint: str, name: str, address: str) 
     Raises:
         OSError: it does not answer (`TimeoutError` is one).
     """
-    outgoing = _Outgoing()
+    outgoing = _OutgoingHandler()
     async with asyncio.timeout(_DIAL_S):
         connection = await network.dial(endpoint, outgoing)
         try:
@@ -374,6 +378,6 @@ async def ask_to_join(network: Network, endpoint: str, name: str, address: str) 
     return answer.why if isinstance(answer, Refused) else "invalid response"
 
 
-def names_member(identity: Identity, member: str) -> bool:
+def is_member_certificate(identity: PeerIdentity, member: str) -> bool:
     """Whether a certificate has the user `system:store` and `member` among its SANs."""
     return identity.user == "system:store" and member in identity.hosts

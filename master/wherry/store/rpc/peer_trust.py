@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Protocol
 
 from wherry.api.clock import Clock
-from wherry.pki.tls import presented
-from wherry.pki.trust import Authorities, Certificate, read
+from wherry.pki.tls import peer_certificate_chain
+from wherry.pki.trust import Certificate, ClientCaBundle, parse_certificates
 
 log = logging.getLogger(__name__)
 
 
-class Closing(Protocol):
+class Closable(Protocol):
     """The part of a connection that `PeerTrust` needs."""
 
     def close(self) -> None:
@@ -39,19 +39,19 @@ class PeerTrust:
     def __init__(self, ca: Path, clock: Clock) -> None:
         self._ca = ca
         self._clock = clock
-        self._authorities = Authorities(ca.read_bytes())
-        self._standing: dict[Closing, list[Certificate]] = {}
+        self._authorities = ClientCaBundle(ca.read_bytes())
+        self._standing: dict[Closable, list[Certificate]] = {}
 
-    def admit(self, connection: Closing, tls: ssl.SSLObject) -> bool:
+    def admit(self, connection: Closable, tls: ssl.SSLObject) -> bool:
         """Tell whether a trusted CA issued the peer's certificate; if so, track `connection`."""
-        shown = presented(tls)
-        chain = read(shown) if shown else []
+        shown = peer_certificate_chain(tls)
+        chain = parse_certificates(shown) if shown else []
         if not self._trusts(chain):
             return False
         self._standing[connection] = chain
         return True
 
-    def forget(self, connection: Closing) -> None:
+    def forget(self, connection: Closable) -> None:
         """Stop tracking a connection that has ended."""
         self._standing.pop(connection, None)
 
@@ -62,11 +62,11 @@ class PeerTrust:
             OSError: it cannot be read.
             ValueError: there is no certificate in it.
         """
-        self._authorities = Authorities(self._ca.read_bytes())
+        self._authorities = ClientCaBundle(self._ca.read_bytes())
         for connection, chain in list(self._standing.items()):
             if not self._trusts(chain):
                 log.warning("closing a connection: its CA is no longer trusted")
                 connection.close()
 
     def _trusts(self, chain: list[Certificate]) -> bool:
-        return bool(chain) and self._authorities.until(chain, self._clock.now()) is not None
+        return bool(chain) and self._authorities.trusted_until(chain, self._clock.now()) is not None

@@ -91,11 +91,11 @@ class ClusterPin:
             self._refused.pop(endpoint, None)
             return True
         if self._refused.get(endpoint) != cluster:
-            log.warning("not using the store at %s: %s", endpoint, self.mismatch(cluster))
+            log.warning("not using the store at %s: %s", endpoint, self.mismatch_message(cluster))
         self._refused[endpoint] = cluster
         return False
 
-    def mismatch(self, cluster: str) -> str:
+    def mismatch_message(self, cluster: str) -> str:
         """Return the reason for refusing a store of `cluster`."""
         return (
             f"cluster ID mismatch: it belongs to cluster {cluster}, this client to {self.cluster}"

@@ -22,14 +22,14 @@ _UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ProbedStore:
     """A store's status, and the members as it knows them."""
 
     status: messages.Member
     members: tuple[MemberInfo, ...]
 
 
-class NotFound(Enum):
+class ProbeFailure(Enum):
     """Why probing a store returned no status."""
 
     SILENT = "nothing answers"
@@ -38,41 +38,43 @@ class NotFound(Enum):
     REFUSED = "it listens, but one side does not accept the other's certificate"
 
 
-class _Once(Channel):
+class _ProbeChannel(Channel):
     """A channel whose end can be awaited: TLS has to be shut down before the event loop closes."""
 
     def __init__(self) -> None:
         super().__init__()
         self._ended = asyncio.Event()
 
-    def closed(self) -> None:
-        super().closed()
+    def on_closed(self) -> None:
+        super().on_closed()
         self._ended.set()
 
-    async def ended(self) -> None:
+    async def wait_closed(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_CLOSE_S):
                 await self._ended.wait()
 
 
-async def probe(endpoint: str, network: Network) -> Found | NotFound:
+async def probe(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
     """Ask the store at `endpoint` for its status and members, or return why that failed."""
-    channel, deadline = _Once(), asyncio.get_running_loop().time() + ANSWER_S
+    channel, deadline = _ProbeChannel(), asyncio.get_running_loop().time() + ANSWER_S
     try:
         async with asyncio.timeout_at(deadline):
             channel.attach(await network.dial(endpoint, channel))
-        status = await channel.ask(messages.Status, deadline)
-        listed = await channel.ask(partial(messages.ListMembers, serializable=True), deadline)
+        status = await channel.send_request(messages.Status, deadline)
+        listed = await channel.send_request(
+            partial(messages.ListMembers, serializable=True), deadline
+        )
     except ssl.SSLCertVerificationError as error:
         foreign = error.verify_code in _UNKNOWN_ISSUER
-        return NotFound.OTHER_AUTHORITY if foreign else NotFound.REFUSED
+        return ProbeFailure.OTHER_AUTHORITY if foreign else ProbeFailure.REFUSED
     except UnavailableError:  # in TLS 1.3 a server checks the client after the handshake
-        return NotFound.REFUSED
+        return ProbeFailure.REFUSED
     except OSError:
-        return NotFound.SILENT
+        return ProbeFailure.SILENT
     finally:
         channel.close()
-    await channel.ended()
+    await channel.wait_closed()
     if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
-        return Found(status, listed.members)
-    return NotFound.SILENT
+        return ProbedStore(status, listed.members)
+    return ProbeFailure.SILENT

@@ -14,20 +14,20 @@ from typing import Final
 import grpc
 
 from wherry.pki.tls import TlsFiles
-from wherry.process.reload import CertificateReload, Reload
-from wherry.store.rpc.net import Sockets
+from wherry.process.reload import FileReloader, TlsContextReloader
+from wherry.store.rpc.net import SocketNetwork
 
 
-async def keep_renewed(files: TlsFiles, *networks: Sockets) -> None:
+async def reload_certificates_forever(files: TlsFiles, *networks: SocketNetwork) -> None:
     """Reload the certificate, key and CA into `networks` when they change, until cancelled."""
     every = [context for one in networks for context in (one.server_tls, one.client_tls)]
     contexts = dict.fromkeys(context for context in every if context is not None)
     trusts = dict.fromkeys(one.trust for one in networks if one.trust is not None)
     async with asyncio.TaskGroup() as tasks:
         for trust in trusts:
-            tasks.create_task(Reload([files.ca], trust.load).run())
+            tasks.create_task(FileReloader([files.ca], trust.load).run())
         for context in contexts:
-            tasks.create_task(CertificateReload(context, files).run())
+            tasks.create_task(TlsContextReloader(context, files).run())
 
 
 def server_credentials(files: TlsFiles) -> grpc.ServerCredentials:
@@ -36,22 +36,22 @@ def server_credentials(files: TlsFiles) -> grpc.ServerCredentials:
     Raises:
         OSError: a file cannot be read.
     """
-    pair = RenewedPair(files)
+    pair = CertificateReloader(files)
     return grpc.dynamic_ssl_server_credentials(
         pair.load(),
-        pair.renewed,  # type: ignore[arg-type]  # None says "no change", as gRPC documents
+        pair.config_if_changed,  # type: ignore[arg-type]  # None says "no change", as gRPC documents
         require_client_authentication=True,
     )
 
 
-class RenewedPair:
+class CertificateReloader:
     """Reloads a gRPC server's certificate; gRPC's threads ask for it before each handshake."""
 
     def __init__(self, files: TlsFiles) -> None:
         self._files: Final = files
         self._lock: Final = threading.Lock()
         self._new: grpc.ServerCertificateConfiguration | None = None
-        self._reload: Final = Reload((files.cert, files.key, files.ca), self._load_new)
+        self._reload: Final = FileReloader((files.cert, files.key, files.ca), self._load_new)
 
     def load(self) -> grpc.ServerCertificateConfiguration:
         """Read key, certificate and CA files into a gRPC certificate configuration."""
@@ -59,7 +59,7 @@ class RenewedPair:
         pair = (files.key.read_bytes(), files.cert.read_bytes())
         return grpc.ssl_server_certificate_configuration([pair], files.ca.read_bytes())
 
-    def renewed(self) -> grpc.ServerCertificateConfiguration | None:
+    def config_if_changed(self) -> grpc.ServerCertificateConfiguration | None:
         """Return a new certificate configuration if the files have changed, otherwise None."""
         with self._lock:
             self._new = None

@@ -20,12 +20,12 @@ from wherry.store.members.changes import members_answer
 from wherry.store.members.membership import ReplaceMember
 from wherry.store.mvcc.watch import Watcher
 from wherry.store.paging import PAGE_BYTES
-from wherry.store.purge import purge
-from wherry.store.raft.machine import Lost
+from wherry.store.purge import purge_compacted
+from wherry.store.raft.machine import NoResult
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.forwarding import lease_answer
-from wherry.store.rpc.net import Connection, Handler, Identity, Listener, Network
+from wherry.store.rpc.net import Connection, ConnectionHandler, Listener, Network, PeerIdentity
 
 log = logging.getLogger(__name__)
 MAX_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first
@@ -49,7 +49,7 @@ class StoreServer:
         self.replica = replica
         self._network = network
         self._listen = tuple(listen)
-        self._connections: dict[Client, None] = {}
+        self._connections: dict[ClientConnection, None] = {}
         self.tasks: asyncio.TaskGroup | None = None
         self._encoded: dict[tuple[int, int], tuple[WatchBatch, bytes]] = {}
         self._encoded_at = 0  # the revision at which this was done
@@ -70,24 +70,24 @@ class StoreServer:
                 self.tasks = None
                 for listener in listeners:
                     listener.close()
-                await self.replica.hand_over()
+                await self.replica.transfer_leadership()
                 for client in list(self._connections):
                     client.connection.close()
 
-    def _accept(self, connection: Connection) -> Handler:
-        client = Client(self, connection)
-        if connection.identity is not None and not may_use(connection.identity):
+    def _accept(self, connection: Connection) -> ConnectionHandler:
+        client = ClientConnection(self, connection)
+        if connection.identity is not None and not may_use_store(connection.identity):
             log.warning("refused", extra={"user": connection.identity.user})
             connection.close()
         else:
             self._connections[client] = None
         return client
 
-    def forget(self, client: "Client") -> None:
+    def remove_client(self, client: "ClientConnection") -> None:
         """Drop a client whose connection has ended."""
         self._connections.pop(client, None)
 
-    def encoded(self, number: int, batch: WatchBatch) -> bytes:
+    def encode_batch(self, number: int, batch: WatchBatch) -> bytes:
         """Return a batch as a frame, encoded once for all watchers that get it now."""
         revision = self.replica.state.revision
         if revision != self._encoded_at:
@@ -101,7 +101,7 @@ class StoreServer:
             known = self._encoded[where] = (batch, frame)  # kept, so that the id stays its own
         return known[1]
 
-    def allowed(self, client: "Client") -> bool:
+    def is_authorized(self, client: "ClientConnection") -> bool:
         """Whether this client's connection was authorized and is still open."""
         return client in self._connections
 
@@ -118,7 +118,7 @@ class StoreServer:
                     client.cancel_watches()
 
 
-class Client:
+class ClientConnection:
     """The server's side of one client connection."""
 
     def __init__(self, server: StoreServer, connection: Connection) -> None:
@@ -128,20 +128,20 @@ class Client:
         self._outstanding = 0
         self._paused = False
         self._unsent: deque[messages.Answer] = deque()  # not encoded: they share the store's values
-        self._watches: dict[int, Push] = {}
+        self._watches: dict[int, WatchSender] = {}
         self._backup: asyncio.Task[None] | None = None  # goes on without a leader, unlike watches
 
     # ---- net.Handler
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        if not self._server.allowed(self):
+        if not self._server.is_authorized(self):
             return
         for frame in frames:
-            self._begin(messages.decode_request(frame))
+            self._start_request(messages.decode_request(frame))
         self._throttle()
 
-    def closed(self) -> None:
-        self._server.forget(self)
+    def on_closed(self) -> None:
+        self._server.remove_client(self)
         self._unsent.clear()
         for push in self._watches.values():
             push.close()
@@ -157,7 +157,7 @@ class Client:
 
     # ---- requests
 
-    def _begin(self, request: messages.Request) -> None:
+    def _start_request(self, request: messages.Request) -> None:
         number = request.id
         if isinstance(request, messages.Watch):
             if self._server.tasks is not None and number not in self._watches:
@@ -168,9 +168,9 @@ class Client:
                 self._backup = self._server.tasks.create_task(self._send_snapshot(number))
             return
         self._outstanding += 1
-        self._answer(request)
+        self._dispatch_request(request)
 
-    def _answer(self, request: messages.Request) -> None:
+    def _dispatch_request(self, request: messages.Request) -> None:
         number = request.id
         match request:
             case messages.Propose():
@@ -178,27 +178,27 @@ class Client:
             case messages.Read():
                 self._read(request)
             case messages.KeepAlive() | messages.LeaseGet():
-                self._replica.lease(
+                self._replica.read_or_renew_lease(
                     request.lease,
-                    lambda got: self._end(lease_answer(number, got)),
+                    lambda got: self._finish_request(lease_answer(number, got)),
                     renew=isinstance(request, messages.KeepAlive),
                 )
             case messages.Status():
-                self._end(self._replica.status(number))
+                self._finish_request(self._replica.status(number))
             case messages.ListMembers() | messages.ChangeMembers():
-                self._members(request)
+                self._handle_members_request(request)
             case messages.Purge() if self._server.tasks is not None:
                 self._server.tasks.create_task(self._purge(number))
 
     async def _purge(self, number: int) -> None:
         try:
-            await purge(self._replica)
+            await purge_compacted(self._replica)
         except UnavailableError as error:
-            self._end(messages.Failed(number, messages.RETRY, str(error)))
+            self._finish_request(messages.Failed(number, messages.RETRY, str(error)))
         else:
-            self._end(self._replica.status(number))
+            self._finish_request(self._replica.status(number))
 
-    def _end(self, answer: messages.Answer) -> None:
+    def _finish_request(self, answer: messages.Answer) -> None:
         """Send a request's answer, or hold it back until the client has read the earlier ones."""
         self._outstanding -= 1
         if self._unsent:
@@ -212,7 +212,7 @@ class Client:
 
     async def _send_unsent(self) -> None:
         while self._unsent:
-            await self.connection.drained()
+            await self.connection.wait_drained()
             if self._unsent:
                 self._send(self._unsent.popleft())
             while self._unsent and self.connection.buffered_bytes <= MAX_UNSENT_BYTES:
@@ -238,16 +238,18 @@ class Client:
         try:
             self._replica.propose(
                 request.command,
-                lambda got: self._end(
+                lambda got: self._finish_request(
                     messages.Failed(number, messages.RETRY, got.value)
-                    if isinstance(got, Lost)
+                    if isinstance(got, NoResult)
                     else messages.Result(number, got)
                 ),
             )
         except ValueError as error:
-            self._end(messages.Failed(number, messages.INVALID, str(error)))
+            self._finish_request(messages.Failed(number, messages.INVALID, str(error)))
 
-    def _members(self, request: messages.ListMembers | messages.ChangeMembers) -> None:
+    def _handle_members_request(
+        self, request: messages.ListMembers | messages.ChangeMembers
+    ) -> None:
         number = request.id
         if isinstance(request, messages.ListMembers):
             if request.serializable:
@@ -255,17 +257,19 @@ class Client:
             else:
                 self._replica.read_index(lambda got: self._answer_members(number, got))
         elif isinstance(request.change, ReplaceMember):
-            self._end(messages.Failed(number, messages.INVALID, "only the leader replaces members"))
+            self._finish_request(
+                messages.Failed(number, messages.INVALID, "only the leader replaces members")
+            )
         else:
             self._replica.change_members(
-                request.change, lambda got: self._end(members_answer(number, got))
+                request.change, lambda got: self._finish_request(members_answer(number, got))
             )
 
-    def _answer_members(self, number: int, index: int | Lost) -> None:
-        if isinstance(index, Lost):
-            self._end(messages.Failed(number, messages.RETRY, index.value))
+    def _answer_members(self, number: int, index: int | NoResult) -> None:
+        if isinstance(index, NoResult):
+            self._finish_request(messages.Failed(number, messages.RETRY, index.value))
         else:
-            self._end(messages.Members(number, self._replica.members()))
+            self._finish_request(messages.Members(number, self._replica.members()))
 
     def _read(self, request: messages.Read) -> None:
         if request.serializable:
@@ -273,24 +277,26 @@ class Client:
         else:
             self._replica.read_index(lambda got: self._answer_read(request, got))
 
-    def _answer_read(self, request: messages.Read, index: int | Lost) -> None:
+    def _answer_read(self, request: messages.Read, index: int | NoResult) -> None:
         number = request.id
-        if isinstance(index, Lost):
-            self._end(messages.Failed(number, messages.RETRY, index.value))
+        if isinstance(index, NoResult):
+            self._finish_request(messages.Failed(number, messages.RETRY, index.value))
             return
         try:
-            self._end(messages.Found(number, self._replica.state.range(request.range, PAGE_BYTES)))
+            self._finish_request(
+                messages.Found(number, self._replica.state.range(request.range, PAGE_BYTES))
+            )
         except CompactedError as error:
-            self._end(
+            self._finish_request(
                 messages.Failed(number, messages.COMPACTED, str(error), error.compact_revision)
             )
         except FutureRevisionError as error:
-            self._end(messages.Failed(number, messages.FUTURE_REVISION, str(error)))
+            self._finish_request(messages.Failed(number, messages.FUTURE_REVISION, str(error)))
 
     def _watch(self, request: messages.Watch, tasks: asyncio.TaskGroup) -> None:
         watcher = self._replica.hub.watch(request.key, request.end, request.revision)
-        push = Push(
-            request, watcher, self.connection, self._server.encoded, self._watch_ended, tasks
+        push = WatchSender(
+            request, watcher, self.connection, self._server.encode_batch, self._watch_ended, tasks
         )
         self._watches[request.id] = push
         push.begin()
@@ -306,7 +312,7 @@ class Client:
                 async for data in pieces:
                     self._send(messages.Piece(number, data))
                     async with asyncio.timeout(_STALLED_S):
-                        await self.connection.drained()
+                        await self.connection.wait_drained()
             self._send(messages.Piece(number, b""))
         except UnavailableError as error:
             self._send(messages.Failed(number, messages.RETRY, str(error)))
@@ -316,7 +322,7 @@ class Client:
             self._backup = None
 
 
-class Push:
+class WatchSender:
     """Streams one watcher's batches to its client, in the loop turn that applied the change.
 
     An event needs no task and no timer: with 200 watchers and 500 writes a second these would cost
@@ -355,8 +361,8 @@ class Push:
 
     def begin(self) -> None:
         """Start the watch: send the batches that are due, and then each new one."""
-        self._timer = self._loop.call_later(self._progress_s, self._progress)
-        self._send_on()
+        self._timer = self._loop.call_later(self._progress_s, self._send_progress_if_idle)
+        self._send_pending_batches()
 
     def close(self) -> None:
         """Stop the watch: close the watcher, and cancel its timer and waiting task."""
@@ -366,13 +372,13 @@ class Push:
         if self._waiting is not None:
             self._waiting.cancel()
 
-    def _send_on(self) -> None:
+    def _send_pending_batches(self) -> None:
         """Send batches until none is left, or the connection's buffer is full."""
         try:
             while (batch := self._watcher.poll()) is not None:
                 self._send(batch)
                 if self._connection.buffered_bytes > MAX_UNSENT_BYTES:
-                    self._waiting = self._tasks.create_task(self._wait())
+                    self._waiting = self._tasks.create_task(self._resume_when_drained())
                     return
         except CompactedError as error:
             why = messages.Failed(
@@ -381,30 +387,30 @@ class Push:
         except UnavailableError as error:
             why = messages.Failed(self._number, messages.RETRY, str(error))
         else:
-            self._watcher.when_due(self._send_on)
+            self._watcher.call_when_ready(self._send_pending_batches)
             return
         self.close()
         self._ended(why)
 
-    async def _wait(self) -> None:
-        await self._connection.drained()
+    async def _resume_when_drained(self) -> None:
+        await self._connection.wait_drained()
         self._waiting = None
-        self._send_on()
+        self._send_pending_batches()
 
     def _send(self, batch: WatchBatch) -> None:
         self._sent_at = self._loop.time()
         self._connection.send(self._encoded(self._number, batch))
 
-    def _progress(self) -> None:
+    def _send_progress_if_idle(self) -> None:
         """Send an empty batch with the current revision if the watch has been idle for a while."""
         now = self._loop.time()
         if self._waiting is None and now >= self._sent_at + self._progress_s:
             self._send(WatchBatch(self._watcher.position, []))
         again = now if self._waiting is not None else self._sent_at
-        self._timer = self._loop.call_at(again + self._progress_s, self._progress)
+        self._timer = self._loop.call_at(again + self._progress_s, self._send_progress_if_idle)
 
 
-def may_use(identity: Identity) -> bool:
+def may_use_store(identity: PeerIdentity) -> bool:
     """Whether a certificate's identity may use the store: API servers, stores and `system:masters`."""
     return (
         identity.user in ("system:apiserver", "system:store") or "system:masters" in identity.groups

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.system.files import reserve
+from wherry.system.files import preallocate
 
 _SIZE: Final = mmap.PAGESIZE
 _WRITER, _REVISION = 0, 1  # words of eight bytes, each read and written at once
@@ -50,7 +50,7 @@ class SharedRevision:
             path.unlink(missing_ok=True)  # who has mapped an old one keeps it
             fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             try:
-                reserve(fd, _SIZE)  # or a full disk would kill the process later
+                preallocate(fd, _SIZE)  # or a full disk would kill the process later
                 self._map = mmap.mmap(fd, _SIZE)
             finally:
                 os.close(fd)

@@ -13,7 +13,7 @@ from wherry.api.history import Member, Raft
 from wherry.client.endpoints import expand
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
-from wherry.store.rpc.channel import Endpoints
+from wherry.store.rpc.channel import StoreEndpoints
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.pin import ClusterPin
 
@@ -21,34 +21,34 @@ _ANSWER_S: Final = 0.75
 _Answer = tuple[messages.Member, Sequence[MemberInfo]]
 
 
-class Survey:
+class MemberStatusPoller:
     """Asks all members of the store for their Raft status; connections are kept between calls."""
 
     def __init__(
         self, endpoints: Sequence[str], network: Network, pin: ClusterPin | None = None
     ) -> None:
         self._given = endpoints
-        self._endpoints = Endpoints(endpoints, network, pin)
+        self._endpoints = StoreEndpoints(endpoints, network, pin)
 
-    async def ask(self) -> Raft:
+    async def fetch_statuses(self) -> Raft:
         """Return the leader and each member's status; `UnavailableError` if none answers."""
-        answers = await asyncio.gather(*map(self._ask, expand(self._given)))
+        answers = await asyncio.gather(*map(self._fetch_status, expand(self._given)))
         if not any(answers):
             raise UnavailableError("no member of the store answers")
-        return summary([each for each in answers if each])
+        return combine_statuses([each for each in answers if each])
 
     def close(self) -> None:
         """Close the connections to all members."""
         self._endpoints.close()
 
-    async def _ask(self, endpoint: str) -> _Answer | None:
+    async def _fetch_status(self, endpoint: str) -> _Answer | None:
         deadline = asyncio.get_running_loop().time() + _ANSWER_S
         channel = None
         try:
             async with asyncio.timeout_at(deadline):
                 channel = await self._endpoints.channel(endpoint)
-                status = await channel.ask(messages.Status, deadline)
-                listed = await channel.ask(
+                status = await channel.send_request(messages.Status, deadline)
+                listed = await channel.send_request(
                     partial(messages.ListMembers, serializable=True), deadline
                 )
         except (OSError, TimeoutError, UnavailableError):
@@ -60,7 +60,7 @@ class Survey:
         return None
 
 
-def summary(answers: Sequence[_Answer]) -> Raft:
+def combine_statuses(answers: Sequence[_Answer]) -> Raft:
     """Combine the members' statuses; the member list is that of the one that has applied most."""
     by_name = {status.name: status for status, _ in answers}
     term = max(status.term for status in by_name.values())
@@ -68,7 +68,7 @@ def summary(answers: Sequence[_Answer]) -> Raft:
     leading = (s.name for s in by_name.values() if s.leader == s.name and s.term == term)
     _, listed = max(answers, key=lambda answer: answer[0].applied)
 
-    def member(info: MemberInfo) -> Member:
+    def member_status(info: MemberInfo) -> Member:
         own = by_name.get(info.name)
         if own is None:
             problem = "does not answer" if info.name else "has never started"
@@ -76,4 +76,6 @@ def summary(answers: Sequence[_Answer]) -> Raft:
         numbers = (own.term, own.index, own.applied, max(0, index - own.applied))
         return Member(info.name, info.peer, info.learner, "", own.leader, *numbers)
 
-    return Raft(next(leading, ""), term, tuple(sorted(map(member, listed), key=lambda m: m.name)))
+    return Raft(
+        next(leading, ""), term, tuple(sorted(map(member_status, listed), key=lambda m: m.name))
+    )

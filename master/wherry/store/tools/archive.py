@@ -14,13 +14,13 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.process.files import sync_directory
 from wherry.store.kv import Range
 from wherry.store.raft.disk import CorruptError
-from wherry.store.raft.snapshot import verify
+from wherry.store.raft.snapshot import verify_snapshot
 from wherry.store.rpc import messages
-from wherry.store.rpc.channel import Endpoints
+from wherry.store.rpc.channel import StoreEndpoints
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Network
-from wherry.store.tools.files import ReadOnly
-from wherry.store.tools.inspection import load
+from wherry.store.tools.files import ReadOnlyDirectory
+from wherry.store.tools.inspection import load_snapshot
 from wherry.system.files import sync_data
 
 _PIECE_S: Final = 30.0  # a member that sends nothing for so long is given up
@@ -47,13 +47,13 @@ def status(path: Path) -> Status:
     Raises:
         ConfigError: the file does not exist; `CorruptError` if it is damaged.
     """
-    disk, name = locate(path)
-    header, state = load(disk, name)
+    disk, name = open_parent_directory(path)
+    header, state = load_snapshot(disk, name)
     digest = disk.read(name, disk.size(name) - hashlib.sha256().digest_size)
     return Status(
         digest.hex()[:8],
         state.revision,
-        state.live_count,
+        state.live_key_count,
         disk.size(name),
         header.index,
         header.term,
@@ -61,7 +61,7 @@ def status(path: Path) -> Status:
     )
 
 
-def locate(path: Path) -> tuple[ReadOnly, str]:
+def open_parent_directory(path: Path) -> tuple[ReadOnlyDirectory, str]:
     """Return a read-only view of the directory that contains `path`, and the file's name.
 
     Raises:
@@ -69,7 +69,7 @@ def locate(path: Path) -> tuple[ReadOnly, str]:
     """
     if not path.is_file():
         raise ConfigError(f"{path}: there is no such file")
-    return ReadOnly(path.resolve().parent), path.name
+    return ReadOnlyDirectory(path.resolve().parent), path.name
 
 
 async def is_current(endpoint: str, network: Network, rng: Random) -> bool:
@@ -85,15 +85,15 @@ async def is_current(endpoint: str, network: Network, rng: Random) -> bool:
         await client.close()
 
 
-async def fetch(endpoint: str, network: Network) -> AsyncIterator[bytes]:
+async def fetch_snapshot(endpoint: str, network: Network) -> AsyncIterator[bytes]:
     """Yield the bytes of a snapshot of a running member.
 
     Raises:
         UnavailableError: it cannot be reached, or stopped sending.
     """
-    endpoints = Endpoints([endpoint], network)
+    endpoints = StoreEndpoints([endpoint], network)
     try:
-        stream = await endpoints.stream(endpoint, messages.SnapshotGet(1))
+        stream = await endpoints.open_stream(endpoint, messages.SnapshotGet(1))
     except (OSError, TimeoutError) as error:
         raise UnavailableError(f"{endpoint}: {str(error) or 'no answer'}") from error
     try:
@@ -115,7 +115,7 @@ async def fetch(endpoint: str, network: Network) -> AsyncIterator[bytes]:
         stream.close()
 
 
-def _write(file: IO[bytes], piece: bytes) -> None:
+def _write_all(file: IO[bytes], piece: bytes) -> None:
     """Write the whole piece: one call may write less when the disk is nearly full."""
     left = memoryview(piece)
     while left:
@@ -135,13 +135,13 @@ async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
         with os.fdopen(os.open(temporary, _NEW, 0o600), "wb", 0) as file:  # it holds every Secret
             unsynced = 0
             async for piece in pieces:
-                await asyncio.to_thread(_write, file, piece)
+                await asyncio.to_thread(_write_all, file, piece)
                 unsynced += len(piece)
                 if unsynced > _SYNC_BYTES:
                     await asyncio.to_thread(sync_data, file.fileno())
                     unsynced = 0
             await asyncio.to_thread(os.fsync, file.fileno())
-        await asyncio.to_thread(verify, *locate(temporary))
+        await asyncio.to_thread(verify_snapshot, *open_parent_directory(temporary))
         temporary.replace(path)
         sync_directory(path.parent)
     except CorruptError as error:

@@ -12,14 +12,14 @@ import orjson
 from wherry.process.flags import Command, Directory, File, Flag, Group, Output
 from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import SocketNetwork
 from wherry.store.tools import archive
-from wherry.store.tools.files import ReadOnly, in_use
+from wherry.store.tools.files import ReadOnlyDirectory, in_use
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
-from wherry.store.tools.inspection import Inspection, inspect, load
+from wherry.store.tools.inspection import Inspection, inspect, load_snapshot
 from wherry.store.tools.recover_command import recover_command
 from wherry.store.tools.rejoin_command import rejoin_command
-from wherry.store.tools.words import describe_members, describe_segment, prefixes
+from wherry.store.tools.words import describe_members, describe_segment, usage_by_prefix
 
 
 @click.command(cls=Command)
@@ -28,20 +28,20 @@ def verify(directory: Directory) -> None:
 
     Nothing is changed. Exit code 0: a member can start from DIRECTORY; 1: there is damage.
     """
-    _say_if_in_use(directory)
+    _warn_if_in_use(directory)
     found = inspect(directory)
     for each in found.files:
         click.echo(
             f"{'DAMAGED' if each.damage else 'good':8} {each.name}: {each.good or 'nothing'}"
         )
-    for line in _summary(found):
+    for line in _inspection_summary(found):
         click.echo(line)
     for why in found.damage:
         click.echo(f"damage: {why}", err=True)
     sys.exit(1 if found.damage else 0)
 
 
-def _summary(found: Inspection) -> list[str]:
+def _inspection_summary(found: Inspection) -> list[str]:
     lines = []
     if found.meta is not None:
         lines.append(f"member {found.meta.member} of cluster {found.meta.cluster}")
@@ -57,7 +57,7 @@ def _summary(found: Inspection) -> list[str]:
     return lines
 
 
-def _say_if_in_use(directory: Path) -> None:
+def _warn_if_in_use(directory: Path) -> None:
     if in_use(directory):
         click.echo(
             "note: a store is running on this directory; its newest record may be half written",
@@ -76,10 +76,10 @@ def dump(
 
     With -o json, print one JSON object per line.
     """
-    first, last = _span(entries)
-    _say_if_in_use(directory)
-    disk = ReadOnly(directory)
-    for name in disk.names():
+    first, last = _parse_index_range(entries)
+    _warn_if_in_use(directory)
+    disk = ReadOnlyDirectory(directory)
+    for name in disk.file_names():
         if name.endswith(".wal"):
             for line in describe_segment(name, disk.read(name)):
                 if not entries or max(first, 1) <= line.index <= last:
@@ -88,9 +88,9 @@ def dump(
             _dump_snapshot(disk, name, output)
 
 
-def _dump_snapshot(disk: ReadOnly, name: str, output: str) -> None:
-    header, state = load(disk, name)
-    found = prefixes(state)
+def _dump_snapshot(disk: ReadOnlyDirectory, name: str, output: str) -> None:
+    header, state = load_snapshot(disk, name)
+    found = usage_by_prefix(state)
     if output == "json":
         about = {
             "file": name,
@@ -116,7 +116,7 @@ def _dump_snapshot(disk: ReadOnly, name: str, output: str) -> None:
         click.echo(f"    {one.keys:8} keys {one.bytes:12} bytes  {one.prefix}")
 
 
-def _span(text: str) -> tuple[int, int]:
+def _parse_index_range(text: str) -> tuple[int, int]:
     first, separator, last = text.partition(":")
     try:
         return (int(first or 0), int(last or sys.maxsize) if separator else int(first or 0))
@@ -134,14 +134,14 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
     """Save a snapshot of a running member to FILE; the member keeps serving requests."""
 
     async def main() -> None:
-        endpoint, network = f"unix://{socket}", Sockets()
+        endpoint, network = f"unix://{socket}", SocketNetwork()
         if not await archive.is_current(endpoint, network, SystemRandom()):
             click.echo(
                 "warning: there is no quorum: the snapshot holds what this member has applied, "
                 "and may lack what others acknowledged",
                 err=True,
             )
-        await archive.save(file, archive.fetch(endpoint, network))
+        await archive.save(file, archive.fetch_snapshot(endpoint, network))
 
     asyncio.run(main())
     click.echo(f"Snapshot saved at {file}")
@@ -163,7 +163,7 @@ def status(*, file: File, write_out: WriteOut = "simple") -> None:
         }
         click.echo(orjson.dumps(about))
         return
-    row = [found.hash, str(found.revision), str(found.total_key), _size(found.total_size)]
+    row = [found.hash, str(found.revision), str(found.total_key), _format_size(found.total_size)]
     if write_out == "simple":
         click.echo(", ".join(row))
     else:
@@ -171,7 +171,7 @@ def status(*, file: File, write_out: WriteOut = "simple") -> None:
         click.echo(format_grid(head, [row], align_head=str.rjust))
 
 
-def _size(count: int) -> str:
+def _format_size(count: int) -> str:
     size = float(count)
     for unit in ("B", "kB", "MB"):
         if size < 1000:

@@ -11,19 +11,19 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.rpc.peer import Welcome
-from wherry.store.tools.rejoin import begin_anew
+from wherry.store.tools.rejoin import reset_directory
 
 ASIDE: Final = "diverged"
 
 
-def set_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
+def move_diverged_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
     """Replace a stopped member's directory by an empty log; return the error that ends the process.
 
     Raises:
         ConfigError: the directory cannot be renamed.
     """
     try:
-        kept = begin_anew(path, name, Welcome(why.cluster, 0, why.members), aside_as=ASIDE)
+        kept = reset_directory(path, name, Welcome(why.cluster, 0, why.members), aside_as=ASIDE)
     except ConfigError as error:
         raise ConfigError(f"{why}, and its directory cannot be set aside: {error}") from error
     return ConfigError(
@@ -33,7 +33,7 @@ def set_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
     )
 
 
-def kept_problem(path: Path) -> str | None:
+def diverged_directory_warning(path: Path) -> str | None:
     """Return a message about the oldest diverged directory kept beside `path`; None if none."""
     path = path.absolute()
     prefix = f"{path.name}.{ASIDE}-"

@@ -9,7 +9,7 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 
 
-class ReadOnly:
+class ReadOnlyDirectory:
     """Read-only access to the files of a member's data directory, without taking its lock."""
 
     def __init__(self, path: Path) -> None:
@@ -17,7 +17,7 @@ class ReadOnly:
             raise ConfigError(f"{path} is not a directory")
         self.path = path
 
-    def names(self) -> list[str]:
+    def file_names(self) -> list[str]:
         return sorted(each.name for each in self.path.iterdir() if each.name != "LOCK")
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
@@ -49,7 +49,7 @@ def in_use(path: Path) -> bool:
 
 
 @contextmanager
-def held(path: Path) -> Iterator[None]:
+def lock_directory(path: Path) -> Iterator[None]:
     """Lock an existing directory against store processes for the duration of the block.
 
     Raises:

@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
-from wherry.store.raft.disk import CorruptError, Disk, DiskFile, Reader
+from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
 from wherry.store.raft.record import (
     CUT,
     ENTRY,
@@ -31,16 +31,16 @@ from wherry.store.raft.record import (
     RESET,
     TIME,
     VOTER,
-    Meta,
-    records,
-    require_new,
+    WalMeta,
+    iter_records,
+    require_new_directory,
     segment_names,
     torn_bytes,
 )
-from wherry.store.raft.snapshot import Header, SnapshotId
-from wherry.store.raft.snapshotter import check_reach
+from wherry.store.raft.snapshot import SnapshotHeader, SnapshotId
+from wherry.store.raft.snapshotter import check_log_continuity
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.files import ReadOnly
+from wherry.store.tools.files import ReadOnlyDirectory
 
 KINDS: Final = {
     META: "META",
@@ -56,7 +56,7 @@ KINDS: Final = {
 
 
 @dataclass(slots=True)
-class File:
+class FileFindings:
     """The findings about one file: its good content, and its damage as `FILE offset N: why`."""
 
     name: str
@@ -69,8 +69,8 @@ class Inspection:
     """The findings about a whole data directory."""
 
     path: Path
-    files: list[File] = field(default_factory=list)
-    meta: Meta | None = None
+    files: list[FileFindings] = field(default_factory=list)
+    meta: WalMeta | None = None
     wal: Wal | None = None  # None: it would not open
     newest: SnapshotId | None = None  # the newest good snapshot
     problems: list[str] = field(default_factory=list)
@@ -87,7 +87,7 @@ class Inspection:
         return list(dict.fromkeys(found + self.problems))
 
 
-class _Nowhere:
+class _NullFile:
     """A file that discards writes, for a log that is only inspected."""
 
     def append(self, data: bytes) -> None:
@@ -100,16 +100,16 @@ class _Nowhere:
         """Do nothing: no file is open."""
 
 
-class _Untouched(ReadOnly):
+class _WriteDiscardingDisk(ReadOnlyDirectory):
     """A `Disk` that reads real files but discards writes, so a log opens without changes."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
         del name, reserve_bytes
-        return _Nowhere()
+        return _NullFile()
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
         del name, end, reserve_bytes
-        return _Nowhere()
+        return _NullFile()
 
 
 def inspect(path: Path) -> Inspection:
@@ -118,36 +118,38 @@ def inspect(path: Path) -> Inspection:
     Raises:
         ConfigError: there is no store in it.
     """
-    disk = ReadOnly(path)
-    names = disk.names()
+    disk = ReadOnlyDirectory(path)
+    names = disk.file_names()
     found = Inspection(path)
     segments = [name for name in names if name.endswith(".wal")]
     snapshots = [name for name in names if name.endswith(".snap")]
     if not segments and not snapshots:
         raise ConfigError(f"{path} holds no log and no snapshot of a store")
     for name in segments:
-        found.files.append(_segment(disk, name, found, last=name == segments[-1]))
+        found.files.append(_inspect_segment(disk, name, found, last=name == segments[-1]))
     for name in snapshots:
-        found.files.append(snapshot_file(disk, name))
+        found.files.append(inspect_snapshot(disk, name))
     if not segments:
-        _log_is_gone(found, names)
-    _open(found, segments, path)
-    _reach(found, disk)
+        _check_log_not_missing(found, names)
+    _check_log_opens(found, segments, path)
+    _check_snapshot_covers_log(found, disk)
     return found
 
 
-def _segment(disk: ReadOnly, name: str, found: Inspection, *, last: bool) -> File:
+def _inspect_segment(
+    disk: ReadOnlyDirectory, name: str, found: Inspection, *, last: bool
+) -> FileFindings:
     data = disk.read(name)
-    file = File(name)
+    file = FileFindings(name)
     counts: Counter[str] = Counter()
     first = highest = end = 0
-    for offset, kind, a, _, payload in records(data):
+    for offset, kind, a, _, payload in iter_records(data):
         end = offset + HEAD_BYTES + len(payload)
         counts[KINDS.get(kind, f"type {kind}")] += 1
         if kind == ENTRY:
             first, highest = first or a, a
         elif kind == META and found.meta is None:
-            found.meta = msgspec.msgpack.decode(payload, type=Meta)
+            found.meta = msgspec.msgpack.decode(payload, type=WalMeta)
     file.good = f"{end} bytes of records: " + (
         ", ".join(f"{count} {kind}" for kind, count in sorted(counts.items())) or "none"
     )
@@ -163,30 +165,32 @@ def _segment(disk: ReadOnly, name: str, found: Inspection, *, last: bool) -> Fil
     return file
 
 
-def snapshot_file(disk: ReadOnly, name: str) -> File:
+def inspect_snapshot(disk: ReadOnlyDirectory, name: str) -> FileFindings:
     """Verify a snapshot file's checksum and load its keys; return the findings."""
-    file = File(name)
+    file = FileFindings(name)
     try:
-        header, state = load(disk, name)
+        header, state = load_snapshot(disk, name)
     except CorruptError as error:
         file.damage = str(error)
     else:
         file.good = (
             f"{disk.size(name)} bytes, checksum good: entry {header.index} of term {header.term}, "
-            f"revision {state.revision}, {state.live_count} keys"
+            f"revision {state.revision}, {state.live_key_count} keys"
         )
     return file
 
 
-def load(disk: Reader, name: str, cluster: str | None = None) -> tuple[Header, MvccState]:
+def load_snapshot(
+    disk: DiskReader, name: str, cluster: str | None = None
+) -> tuple[SnapshotHeader, MvccState]:
     """Return the state that a snapshot file holds; of any cluster if `cluster` is None.
 
     Raises:
         CorruptError: it does not hold what was written, or is of another version.
     """
-    snapshot.verify(disk, name)
-    header = snapshot.header(disk, name)
-    _, chunks = snapshot.read(disk, name, cluster or header.cluster)
+    snapshot.verify_snapshot(disk, name)
+    header = snapshot.read_header(disk, name)
+    _, chunks = snapshot.read_snapshot(disk, name, cluster or header.cluster)
     state = MvccState()
     try:
         state.restore(chunks)
@@ -197,7 +201,7 @@ def load(disk: Reader, name: str, cluster: str | None = None) -> tuple[Header, M
     return header, state
 
 
-def _open(found: Inspection, segments: list[str], path: Path) -> None:
+def _check_log_opens(found: Inspection, segments: list[str], path: Path) -> None:
     """Open the log as the store does, which finds damage that no single file shows."""
     if found.meta is None:
         if segments and not any(file.damage for file in found.files):
@@ -206,38 +210,41 @@ def _open(found: Inspection, segments: list[str], path: Path) -> None:
     try:
         segment_names(segments)
         found.wal = Wal(
-            untouched(path), cluster=found.meta.cluster, member=found.meta.member, fresh=True
+            write_discarding_disk(path),
+            cluster=found.meta.cluster,
+            member=found.meta.member,
+            fresh=True,
         )
     except ConfigError as error:
         found.problems.append(str(error))
 
 
-def _log_is_gone(found: Inspection, names: list[str]) -> None:
+def _check_log_not_missing(found: Inspection, names: list[str]) -> None:
     try:
-        require_new(names)
+        require_new_directory(names)
     except CorruptError as error:
         found.problems.append(str(error))
 
 
-def untouched(path: Path) -> Disk:
+def write_discarding_disk(path: Path) -> Disk:
     """Return a `Disk` over `path` that discards writes, so a log opens without changing it."""
-    return _Untouched(path)  # type: ignore[return-value]  # opening a log calls nothing else
+    return _WriteDiscardingDisk(path)  # type: ignore[return-value]  # opening a log calls nothing else
 
 
-def _reach(found: Inspection, disk: ReadOnly) -> None:
-    known = snapshot.snapshots(disk)
+def _check_snapshot_covers_log(found: Inspection, disk: ReadOnlyDirectory) -> None:
+    known = snapshot.list_snapshots(disk)
     damaged = {file.name for file in found.files if file.damage}
     good = [one for one in known if one.name not in damaged]
     found.newest = good[-1] if good else None
     if found.wal is None:
         return
     try:
-        check_reach(found.wal, found.newest, known)
+        check_log_continuity(found.wal, found.newest, known)
     except CorruptError as error:
         found.problems.append(str(error))
 
 
-def state_of(found: Inspection, upto: int | None = None) -> tuple[int, MvccState]:
+def replay_to_state(found: Inspection, upto: int | None = None) -> tuple[int, MvccState]:
     """Return the state after the last entry, or after entry `upto`, and that entry's index.
 
     Raises:
@@ -247,7 +254,7 @@ def state_of(found: Inspection, upto: int | None = None) -> tuple[int, MvccState
         raise CorruptError(f"{found.path}: {'; '.join(found.damage)}")
     state, index = MvccState(), 0
     if found.newest is not None:
-        header, state = load(ReadOnly(found.path), found.newest.name)
+        header, state = load_snapshot(ReadOnlyDirectory(found.path), found.newest.name)
         index = header.index
     for command, entry_index, _ in entries(found.wal):
         if index < entry_index and (upto is None or entry_index <= upto):

@@ -16,20 +16,20 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.client.endpoints import FILE, expand
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.store.rpc.net import Network, Sockets, host_port
+from wherry.store.rpc.net import Network, SocketNetwork, split_host_port
 from wherry.store.rpc.pin import pin_file, write_pin
-from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
+from wherry.store.rpc.probe import ANSWER_S, ProbedStore, ProbeFailure, probe
 
 FORCE_HELP: Final = "Even if a quorum of the old cluster answers."
-_STRANGERS: Final = (NotFound.REFUSED, NotFound.OTHER_AUTHORITY)
+_STRANGERS: Final = (ProbeFailure.REFUSED, ProbeFailure.OTHER_AUTHORITY)
 """A store that shows another authority may be the old cluster after `wherry rotate ca`."""
 PATIENCE_S: Final = 30.0
 """How long a store that accepts connections may be silent, as while its disk stalls."""
-Answers = Mapping[str, Found | NotFound]
+Answers = Mapping[str, ProbedStore | ProbeFailure]
 """What probing each store found, by endpoint."""
 
 
-def majority_in(answers: Answers, size: int, new: str = "") -> str:
+def describe_running_quorum(answers: Answers, size: int, new: str = "") -> str:
     """Return a message naming the stores that still form a majority; "" if there is none.
 
     Args:
@@ -37,7 +37,7 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
         size: How many members it has, for stores that do not say it.
         new: The id of the cluster to be made. Its members may run and wait for this one.
     """
-    found = [one for one in answers.values() if isinstance(one, Found)]
+    found = [one for one in answers.values() if isinstance(one, ProbedStore)]
     for cluster in sorted({one.status.cluster for one in found}):
         stores = [one for one in found if one.status.cluster == cluster]
         newest = max(stores, key=lambda one: one.status.applied)
@@ -54,7 +54,7 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
             f"{', '.join(unknown)}, and this machine has no certificate that it accepts, as "
             "after 'wherry rotate ca')"
         )
-    hung = sorted(where for where, one in answers.items() if one is NotFound.HUNG)
+    hung = sorted(where for where, one in answers.items() if one is ProbeFailure.HUNG)
     if hung and len(hung) + len(unknown) + others > size // 2:
         return (
             f"the old cluster may still have a quorum (the store at {', '.join(hung)} accepts "
@@ -63,7 +63,7 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
     return ""
 
 
-def refusal(majority: str) -> ConfigError:
+def running_quorum_error(majority: str) -> ConfigError:
     """Return the error that refuses a restore or recovery because of the running `majority`."""
     return ConfigError(
         f"{majority}: this would create a second cluster without the newest writes; nothing "
@@ -73,65 +73,72 @@ def refusal(majority: str) -> ConfigError:
     )
 
 
-def networks_of(certificates: Sequence[TlsFiles]) -> list[Network]:
+def build_tls_networks(certificates: Sequence[TlsFiles]) -> list[Network]:
     """Return a network for each of the certificates that can be read."""
     networks: list[Network] = []
     for files in certificates:
         try:
-            networks.append(Sockets(client_tls=client_context(files, check_hostname=False)))
+            networks.append(SocketNetwork(client_tls=client_context(files, check_hostname=False)))
         except ConfigError:
             continue  # missing or damaged, which may be the reason for the restore
     return networks
 
 
-async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
+async def probe_endpoints(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
     """Probe the store at each endpoint, trying `certificates` in turn; return the results."""
-    networks = networks_of(certificates)
+    networks = build_tls_networks(certificates)
 
-    async def one(endpoint: str) -> Found | NotFound:
+    async def probe_endpoint(endpoint: str) -> ProbedStore | ProbeFailure:
         if not networks:
-            return await _listens(endpoint)
+            return await _probe_tcp_port(endpoint)
         failures = set()
         for network in networks:
-            answer = await probe_patiently(endpoint, network)
-            if isinstance(answer, Found) or answer in (NotFound.SILENT, NotFound.HUNG):
+            answer = await probe_with_retry(endpoint, network)
+            if isinstance(answer, ProbedStore) or answer in (
+                ProbeFailure.SILENT,
+                ProbeFailure.HUNG,
+            ):
                 return answer
             failures.add(answer)
-        return NotFound.REFUSED if NotFound.REFUSED in failures else NotFound.OTHER_AUTHORITY
+        return (
+            ProbeFailure.REFUSED
+            if ProbeFailure.REFUSED in failures
+            else ProbeFailure.OTHER_AUTHORITY
+        )
 
-    return dict(zip(endpoints, await asyncio.gather(*map(one, endpoints)), strict=True))
+    return dict(zip(endpoints, await asyncio.gather(*map(probe_endpoint, endpoints)), strict=True))
 
 
-async def probe_patiently(endpoint: str, network: Network) -> Found | NotFound:
+async def probe_with_retry(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
     """Probe a store, and again after a timeout while its port is open: it is slow, and not dead."""
     now = asyncio.get_running_loop().time
     deadline = now() + PATIENCE_S
     while True:
         began = now()
         answer = await probe(endpoint, network)
-        timed_out = answer is NotFound.SILENT and now() - began > ANSWER_S / 2
-        if not timed_out or await _listens(endpoint) is NotFound.SILENT:
+        timed_out = answer is ProbeFailure.SILENT and now() - began > ANSWER_S / 2
+        if not timed_out or await _probe_tcp_port(endpoint) is ProbeFailure.SILENT:
             return answer
         if now() > deadline:
-            return NotFound.HUNG
+            return ProbeFailure.HUNG
 
 
-async def _listens(endpoint: str) -> NotFound:
+async def _probe_tcp_port(endpoint: str) -> ProbeFailure:
     try:
         async with asyncio.timeout(ANSWER_S):
-            _, writer = await asyncio.open_connection(*host_port(endpoint))
+            _, writer = await asyncio.open_connection(*split_host_port(endpoint))
     except OSError:
-        return NotFound.SILENT
+        return ProbeFailure.SILENT
     writer.transport.abort()
-    return NotFound.REFUSED
+    return ProbeFailure.REFUSED
 
 
-def is_masters(store: Path) -> bool:
+def is_in_master_data_dir(store: Path) -> bool:
     """Tell whether a store's directory lies in a data directory of `wherry up`."""
     return (store.absolute().parent / "stores").is_file()
 
 
-def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
+def probe_old_quorum(store: Path, peers: Collection[str], new: str = "") -> str:
     """Probe the old cluster; return a message if a majority of it still runs, otherwise "".
 
     Args:
@@ -140,13 +147,15 @@ def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
         new: The id of the cluster to be made, whose members may be running already.
     """
     endpoints, certificates = set(filter(None, peers)), []
-    if is_masters(store):
+    if is_in_master_data_dir(store):
         directory = store.absolute().parent
-        certificates.append(TlsFiles.of(directory, "apiserver"))
-        endpoints = {f"{peer.rpartition(':')[0]}:{host_port(peer)[1] + 1}" for peer in endpoints}
+        certificates.append(TlsFiles.for_identity(directory, "apiserver"))
+        endpoints = {
+            f"{peer.rpartition(':')[0]}:{split_host_port(peer)[1] + 1}" for peer in endpoints
+        }
         endpoints |= set(expand([f"{FILE}{directory / 'stores'}"]))  # also those that came later
-    answers = asyncio.run(ask(endpoints, certificates))
-    return majority_in(answers, max(len(peers), len(endpoints)), new)
+    answers = asyncio.run(probe_endpoints(endpoints, certificates))
+    return describe_running_quorum(answers, max(len(peers), len(endpoints)), new)
 
 
 def renew_pin(store: Path, cluster: str) -> None:
@@ -156,5 +165,5 @@ def renew_pin(store: Path, cluster: str) -> None:
     """
     store = store.absolute()
     file = pin_file(store.with_name(f"{store.name}.sock"))
-    if is_masters(store) or file.exists():
+    if is_in_master_data_dir(store) or file.exists():
         write_pin(file, cluster)

@@ -23,15 +23,15 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.process.files import sync_directory
 from wherry.store.members import membership
-from wherry.store.members.membership import Configuration
-from wherry.store.mvcc.snapshot import refounded
+from wherry.store.members.membership import MemberConfiguration
+from wherry.store.mvcc.snapshot import new_cluster_snapshot_chunks
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.archive import locate
+from wherry.store.tools.archive import open_parent_directory
 from wherry.store.tools.files import in_use
-from wherry.store.tools.inspection import load
+from wherry.store.tools.inspection import load_snapshot
 
 DEFAULT_BUMP: Final = 1_000_000
 _FIRST_INDEX: Final = 2
@@ -42,15 +42,15 @@ _SEGMENT_BYTES: Final = 1 << 16  # for a handful of records; a member that start
 
 
 @dataclass(frozen=True, slots=True)
-class Founding:
+class NewClusterConfig:
     """The id and initial membership of a cluster that a restore or recovery creates."""
 
     cluster: str
-    configuration: Configuration
+    configuration: MemberConfiguration
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class SourceState:
     """The state from which a rebuilt cluster starts, and the old log entry that it ends with."""
 
     state: MvccState
@@ -58,13 +58,19 @@ class Origin:
     term: int
 
 
-def first_session(cluster: str) -> int:
+def first_session_id(cluster: str) -> int:
     """Return a cluster's first session id, derived from its id so that clusters' sessions differ."""
     return (int(cluster[:8], 16) << _SESSION_BITS) | 1
 
 
-def build(
-    path: Path, origin: Origin, member: str, founded: Founding, *, bump: int, fresh: bool
+def build_directory(
+    path: Path,
+    origin: SourceState,
+    member: str,
+    founded: NewClusterConfig,
+    *,
+    bump: int,
+    fresh: bool,
 ) -> None:
     """Make a member's directory at `path`, durably; leftovers of a killed attempt are replaced.
 
@@ -78,8 +84,8 @@ def build(
             a cluster of one.
     """
     origin = replace(origin, index=max(origin.index, _FIRST_INDEX))
-    clear(path)
-    disk = Directory(path)
+    remove_partial_directory(path)
+    disk = DirectoryDisk(path)
     try:
         base = membership.encode(founded.configuration)
         wal = Wal(  # before the snapshot: one without a log says that the log was lost
@@ -90,16 +96,18 @@ def build(
             base=base,
             segment_bytes=_SEGMENT_BYTES,
         )
-        header = snapshot.Header(origin.index, origin.term, founded.cluster, base, origin.index)
-        writer = snapshot.Writer(disk, header)
-        for chunk in _chunks(origin.state, founded.cluster, bump):
+        header = snapshot.SnapshotHeader(
+            origin.index, origin.term, founded.cluster, base, origin.index
+        )
+        writer = snapshot.SnapshotWriter(disk, header)
+        for chunk in _snapshot_chunks(origin.state, founded.cluster, bump):
             writer.add(chunk)
         writer.finish()
-        me = founded.configuration.named(member)
+        me = founded.configuration.find_by_name(member)
         # Also a fresh one: it would take its id only from a candidate with the same snapshot, and
         # a leader cannot give new ids to a majority. It is then like a disk that was rolled back.
         if me is not None:
-            wal.identify(me.id)
+            wal.set_member_id(me.id)
         wal.commit = origin.index
         wal.reset(origin.index, origin.term)
         wal.save_vote(origin.term, None)
@@ -108,7 +116,7 @@ def build(
         disk.close()
 
 
-def clear(path: Path) -> None:
+def remove_partial_directory(path: Path) -> None:
     """Remove the half-built directory `path` that a killed attempt has left, if any.
 
     Raises:
@@ -120,9 +128,9 @@ def clear(path: Path) -> None:
         shutil.rmtree(path)
 
 
-def _chunks(state: MvccState, cluster: str, bump: int) -> Iterator[bytes]:
+def _snapshot_chunks(state: MvccState, cluster: str, bump: int) -> Iterator[bytes]:
     state.alarms.clear()
-    return refounded(state, next_session=first_session(cluster), bump=bump)
+    return new_cluster_snapshot_chunks(state, next_session=first_session_id(cluster), bump=bump)
 
 
 def put_in_place(built: Path, path: Path) -> None:
@@ -131,7 +139,7 @@ def put_in_place(built: Path, path: Path) -> None:
     sync_directory(path.parent)
 
 
-def exchange(building: Path, path: Path, aside: Path) -> None:
+def swap_directories(building: Path, path: Path, aside: Path) -> None:
     """Rename the directory `path` to `aside`, and the finished `building` to `path`.
 
     Raises:
@@ -175,8 +183,14 @@ def require_member(member: str, peers: dict[str, str]) -> None:
 
 
 def restore(
-    file: Path | Origin, path: Path, member: str, peers: dict[str, str], cluster: str, *, bump: int
-) -> Origin:
+    file: Path | SourceState,
+    path: Path,
+    member: str,
+    peers: dict[str, str],
+    cluster: str,
+    *,
+    bump: int,
+) -> SourceState:
     """Build a member of a new cluster from a snapshot file or its content; return that.
 
     Raises:
@@ -185,19 +199,19 @@ def restore(
     """
     require_member(member, peers)
     require_empty(path)
-    origin = origin_of(file) if isinstance(file, Path) else file
+    origin = load_source_state(file) if isinstance(file, Path) else file
     path.parent.mkdir(parents=True, exist_ok=True)
     built = path.with_name(f".{path.name}.restoring")
     names = sorted(peers)
-    members = membership.initial(cluster, names, [peers[name] for name in names])
-    founded = Founding(cluster, members)
-    build(built, origin, member, founded, bump=bump, fresh=len(peers) > 1)
+    members = membership.initial_configuration(cluster, names, [peers[name] for name in names])
+    founded = NewClusterConfig(cluster, members)
+    build_directory(built, origin, member, founded, bump=bump, fresh=len(peers) > 1)
     put_in_place(built, path)
     return origin
 
 
-def origin_of(file: Path) -> Origin:
+def load_source_state(file: Path) -> SourceState:
     """Load a snapshot file: return its state, with the index and term of its last entry."""
-    disk, name = locate(file)
-    header, state = load(disk, name)
-    return Origin(state, header.index, header.term)
+    disk, name = open_parent_directory(file)
+    header, state = load_snapshot(disk, name)
+    return SourceState(state, header.index, header.term)

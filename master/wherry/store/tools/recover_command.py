@@ -16,9 +16,9 @@ from wherry.process.flags import DIRECTORY, FILE, Command, Flag, Output
 from wherry.process.text_table import format_columns
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import old_cluster, recovery
-from wherry.store.tools.files import held, in_use
+from wherry.store.tools.files import in_use, lock_directory
 from wherry.store.tools.rebuild import DEFAULT_BUMP
-from wherry.store.tools.recovery import Choice, Survivor
+from wherry.store.tools.recovery import Survivor, SurvivorChoice
 
 _COLUMNS: Final = ("member", "term", "last entry", "committed", "revision", "keys", "last write")
 
@@ -30,7 +30,7 @@ Bump = Annotated[
 ]
 
 
-def random_id() -> str:
+def random_cluster_id() -> str:
     """Return the id of a new cluster."""
     return f"{SystemRandom().getrandbits(64):016x}"
 
@@ -75,19 +75,19 @@ def recover_command(
     if not directories:
         raise click.UsageError("--data-dir is needed: the directory of a stopped member")
     for path in directories:
-        if not look and recovery.finish_killed(path):
-            old_cluster.renew_pin(path, recovery.survey(path).cluster)
+        if not look and recovery.finish_interrupted_recovery(path):
+            old_cluster.renew_pin(path, recovery.summarize_survivor(path).cluster)
             click.echo(f"finished the recovery of {path} that was killed; start the member")
             return
     with contextlib.ExitStack() as stack:
-        survivors = [_survey(path, stack, look=look) for path in directories]
+        survivors = [_load_survivor(path, stack, look=look) for path in directories]
         survivors += [_read_report(path) for path in reports]
         if look:
-            _show(survivors, output)
+            _print_survivors(survivors, output)
             return
-        choice = recovery.choose(survivors)
-        _show(survivors, "text")
-        _explain(choice, force=force)
+        choice = recovery.choose_survivor(survivors)
+        _print_survivors(survivors, "text")
+        _print_choice(choice, force=force)
         best = next((p for p in directories if str(p) == choice.best.directory), None)
         if best is None:
             raise ConfigError(
@@ -96,19 +96,19 @@ def recover_command(
             )
         peers = parse_cluster(initial_cluster) if initial_cluster else choice.best.peers
         voters = set((choice.best.peers or peers).values())
-        if not force and (majority := old_cluster.majority_beside(best, voters)):
-            raise old_cluster.refusal(majority)
+        if not force and (majority := old_cluster.probe_old_quorum(best, voters)):
+            raise old_cluster.running_quorum_error(majority)
         if not yes:
             click.confirm(f"Create a single-member cluster from {best}?", abort=True)
         _recover(best, choice.best.member, peers, bump_revision)
 
 
-def _survey(path: Path, stack: contextlib.ExitStack, *, look: bool) -> Survivor:
+def _load_survivor(path: Path, stack: contextlib.ExitStack, *, look: bool) -> Survivor:
     if look and in_use(path):
         raise ConfigError(f"{path} is in use by a store process: stop it first")
     if not look and path.is_dir():
-        stack.enter_context(held(path))
-    return recovery.survey(path)
+        stack.enter_context(lock_directory(path))
+    return recovery.summarize_survivor(path)
 
 
 def _read_report(path: Path) -> Survivor:
@@ -120,19 +120,19 @@ def _read_report(path: Path) -> Survivor:
         raise ConfigError(f"{path} is not a survivor's report: {error}") from error
 
 
-def _show(survivors: Sequence[Survivor], output: str) -> None:
+def _print_survivors(survivors: Sequence[Survivor], output: str) -> None:
     if output == "json":
         for one in survivors:
             click.echo(msgspec.json.encode(one))
         return
-    rows = [_COLUMNS, *(_row(one) for one in survivors if not one.damage)]
+    rows = [_COLUMNS, *(_survivor_row(one) for one in survivors if not one.damage)]
     click.echo("\n".join(format_columns(rows)))
     for one in survivors:
         for why in one.damage:
             click.echo(f"{one.directory} cannot be used: {why}")
 
 
-def _row(one: Survivor) -> tuple[str, ...]:
+def _survivor_row(one: Survivor) -> tuple[str, ...]:
     return (
         one.member + (" (new disk)" if one.fresh else ""),
         str(one.term),
@@ -144,7 +144,7 @@ def _row(one: Survivor) -> tuple[str, ...]:
     )
 
 
-def _explain(choice: Choice, *, force: bool) -> None:
+def _print_choice(choice: SurvivorChoice, *, force: bool) -> None:
     click.echo(f"best: {choice.best.member}, {choice.best.directory}")
     for line in choice.warnings:
         click.echo(f"  - {line}")
@@ -161,15 +161,17 @@ def _recover(path: Path, member: str, peers: Mapping[str, str], bump: int) -> No
         raise ConfigError(
             f"give --initial-cluster, as when the members are started: {member} is not in {peers}"
         )
-    cluster = random_id()
-    aside = recovery.recover(path, recovery.founding_of(cluster, member, peers), bump=bump)
+    cluster = random_cluster_id()
+    aside = recovery.recover(
+        path, recovery.recovered_cluster_config(cluster, member, peers), bump=bump
+    )
     old_cluster.renew_pin(path, cluster)
     click.echo(
         f"{path} is now member {member} of cluster {cluster}, alone; the old one is {aside}.\n"
         "Start it with the flags that it had."
     )
     others = sorted(set(peers) - {member})
-    if others and old_cluster.is_masters(path):
+    if others and old_cluster.is_in_master_data_dir(path):
         click.echo(
             f"Then stop {' and '.join(others)}, and join them again: see "
             "'wherry docs emergencies#bring-the-other-masters-back'."

@@ -23,12 +23,18 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.store.members import membership
-from wherry.store.members.membership import Configuration
+from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.files import ReadOnly
-from wherry.store.tools.inspection import Inspection, inspect, state_of
-from wherry.store.tools.rebuild import Founding, Origin, build, exchange, put_in_place
+from wherry.store.tools.files import ReadOnlyDirectory
+from wherry.store.tools.inspection import Inspection, inspect, replay_to_state
+from wherry.store.tools.rebuild import (
+    NewClusterConfig,
+    SourceState,
+    build_directory,
+    put_in_place,
+    swap_directories,
+)
 
 ASIDE: Final = "before-recovery"
 BUILDING: Final = "recovering"
@@ -73,7 +79,7 @@ class Survivor(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class SurvivorChoice:
     """The surviving member to recover the store from, and the warnings to show before that."""
 
     best: Survivor
@@ -81,16 +87,16 @@ class Choice:
     warnings: tuple[str, ...]
 
 
-def survey(path: Path) -> Survivor:
+def summarize_survivor(path: Path) -> Survivor:
     """Summarize a stopped member's directory; damage is reported in the result, not raised."""
     found = inspect(path)
-    disk = ReadOnly(path)
+    disk = ReadOnlyDirectory(path)
     changed_at = max(disk.changed_at(file.name) for file in found.files)
     wal, meta = found.wal, found.meta
     if not found.usable or wal is None or meta is None:
-        damage = [*found.damage, *_way_out(found)]
+        damage = [*found.damage, *_restore_hint(found)]
         return Survivor(directory=str(path), damage=tuple(damage), written_at=changed_at)
-    index, state = state_of(found)
+    index, state = replay_to_state(found)
     return Survivor(
         directory=str(path),
         member=meta.member,
@@ -103,13 +109,13 @@ def survey(path: Path) -> Survivor:
         committed=min(max(wal.commit, found.newest.index if found.newest else 0), index),
         snapshot_index=found.newest.index if found.newest else 0,
         revision=state.revision,
-        keys=state.live_count,
+        keys=state.live_key_count,
         written_at=wal.written_ms / 1000 or changed_at,
         of_file=not wal.written_ms,
     )
 
 
-def _way_out(found: Inspection) -> list[str]:
+def _restore_hint(found: Inspection) -> list[str]:
     if found.newest is None:
         return []
     file = found.path / found.newest.name
@@ -117,18 +123,18 @@ def _way_out(found: Inspection) -> list[str]:
 
 
 def _voters(found: Inspection) -> dict[str, str]:
-    known = configuration_of(found)
+    known = newest_membership(found)
     return {one.key: one.peer for one in known.voters} if known is not None else {}
 
 
-def configuration_of(found: Inspection) -> membership.Configuration | None:
+def newest_membership(found: Inspection) -> membership.MemberConfiguration | None:
     """Return a directory's newest membership; None if only the flags named the members."""
     wal = found.wal
     if wal is None:
         return None
     index, payload = 0, wal.base
     if found.newest is not None:
-        header = snapshot.header(ReadOnly(found.path), found.newest.name)
+        header = snapshot.read_header(ReadOnlyDirectory(found.path), found.newest.name)
         index, payload = header.members_index, header.members or payload
     if wal.configurations and wal.configurations[-1][0] > index:
         payload = wal.configurations[-1][1]
@@ -143,7 +149,7 @@ def last_term(found: Inspection) -> int:
     return max(terms, default=0)
 
 
-def choose(survivors: Sequence[Survivor]) -> Choice:
+def choose_survivor(survivors: Sequence[Survivor]) -> SurvivorChoice:
     """Pick the best survivor, with warnings about the consequences.
 
     Raises:
@@ -162,7 +168,7 @@ def choose(survivors: Sequence[Survivor]) -> Choice:
     best = max(usable, key=lambda one: one.rank)
     size = max(len(one.peers) for one in usable)
     solid = sum(not one.fresh for one in usable)
-    return Choice(best, bool(size) and solid > size // 2, tuple(_warnings(best, usable)))
+    return SurvivorChoice(best, bool(size) and solid > size // 2, tuple(_warnings(best, usable)))
 
 
 def _warnings(best: Survivor, usable: Sequence[Survivor]) -> list[str]:
@@ -184,7 +190,9 @@ def _warnings(best: Survivor, usable: Sequence[Survivor]) -> list[str]:
     return said
 
 
-def founding_of(cluster: str, member: str, peers: Mapping[str, str]) -> Founding:
+def recovered_cluster_config(
+    cluster: str, member: str, peers: Mapping[str, str]
+) -> NewClusterConfig:
     """Return a recovered cluster's membership: `member` votes, the other peers are learners.
 
     The learners are promoted automatically when they are back and have caught up.
@@ -195,13 +203,15 @@ def founding_of(cluster: str, member: str, peers: Mapping[str, str]) -> Founding
         peers: Where everybody listens, by name.
     """
     names = sorted(peers)
-    everybody = membership.initial(cluster, names, [peers[name] for name in names]).members
+    everybody = membership.initial_configuration(
+        cluster, names, [peers[name] for name in names]
+    ).members
     members = tuple(msgspec.structs.replace(one, learner=one.name != member) for one in everybody)
     returning = tuple(one.id for one in members if one.learner)
-    return Founding(cluster, Configuration(members, (), returning))
+    return NewClusterConfig(cluster, MemberConfiguration(members, (), returning))
 
 
-def recover(path: Path, founded: Founding, *, bump: int) -> Path:
+def recover(path: Path, founded: NewClusterConfig, *, bump: int) -> Path:
     """Replace a survivor's directory by that of a one-member cluster; return the old one's path.
 
     Raises:
@@ -213,14 +223,14 @@ def recover(path: Path, founded: Founding, *, bump: int) -> Path:
     found = inspect(path)
     if found.meta is None or not found.usable:
         raise CorruptError("; ".join(found.damage) or f"{path} does not name its member")
-    index, state = state_of(found)
-    origin = Origin(state, index, max(last_term(found), 1))
-    build(building, origin, found.meta.member, founded, bump=bump, fresh=False)
-    exchange(building, path, aside)
+    index, state = replay_to_state(found)
+    origin = SourceState(state, index, max(last_term(found), 1))
+    build_directory(building, origin, found.meta.member, founded, bump=bump, fresh=False)
+    swap_directories(building, path, aside)
     return aside
 
 
-def finish_killed(path: Path) -> bool:
+def finish_interrupted_recovery(path: Path) -> bool:
     """Finish a recovery that was killed between its two renames; return whether there was one."""
     building = path.with_name(f"{path.name}.{BUILDING}")
     if path.exists() or not building.is_dir():

@@ -10,18 +10,18 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import UnavailableError
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.peer import Welcome, ask_to_join
-from wherry.store.tools.rebuild import clear, exchange
+from wherry.store.tools.rebuild import remove_partial_directory, swap_directories
 
 ASIDE: Final = "before-rejoin"
 BUILDING: Final = "rejoining"
 _SEGMENT_BYTES: Final = 1 << 16
 
 
-async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
+async def request_admission(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
     """Ask the other members in turn to admit the member `name`; return the `Welcome`.
 
     A recovered cluster keeps a learner's place for `name`, and tells its id. That is preferred to
@@ -48,15 +48,17 @@ async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
     raise UnavailableError(f"no member accepts {name}: {'; '.join(said) or 'there is nobody else'}")
 
 
-def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE) -> Path | None:
+def reset_directory(
+    path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE
+) -> Path | None:
     """Replace the directory `path` by an empty log for the admitted member `name`.
 
     Return where the old directory is kept, or None if there was none.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     building = path.with_name(f"{path.name}.{BUILDING}")
-    clear(building)
-    disk = Directory(building)
+    remove_partial_directory(building)
+    disk = DirectoryDisk(building)
     try:
         wal = Wal(
             disk,
@@ -71,12 +73,12 @@ def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE
         wal.close()
     finally:
         disk.close()
-    aside = _free(path, aside_as)
-    exchange(building, path, aside)
+    aside = _unused_aside_path(path, aside_as)
+    swap_directories(building, path, aside)
     return aside if aside.exists() else None
 
 
-def _free(path: Path, aside_as: str) -> Path:
+def _unused_aside_path(path: Path, aside_as: str) -> Path:
     """Return an unused path `PATH.aside_as-N`, to which the directory can be moved."""
     number = 1
     while (aside := path.with_name(f"{path.name}.{aside_as}-{number}")).exists():

@@ -10,9 +10,9 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.flags import DIRECTORY, FILE, Command, Flag
-from wherry.store.rpc.net import Sockets, parse_cluster
+from wherry.store.rpc.net import SocketNetwork, parse_cluster
 from wherry.store.tools import rejoin
-from wherry.store.tools.files import held
+from wherry.store.tools.files import lock_directory
 from wherry.store.tools.old_cluster import renew_pin
 
 
@@ -40,15 +40,15 @@ def rejoin_command(
     peers = parse_cluster(initial_cluster)
     if name not in peers:
         raise ConfigError(f"member {name!r} is not in the cluster {sorted(peers)}")
-    network = Sockets()
+    network = SocketNetwork()
     if ca_file is not None and cert_file is not None and key_file is not None:
         tls = TlsFiles(cert_file, key_file, ca_file)
-        network = Sockets(client_tls=client_context(tls, check_hostname=False))
+        network = SocketNetwork(client_tls=client_context(tls, check_hostname=False))
     elif ca_file or cert_file or key_file:
         raise ConfigError("--ca-file, --cert-file and --key-file must be given together")
-    with held(data_dir) if data_dir.is_dir() else contextlib.nullcontext():
-        welcome = asyncio.run(rejoin.ask(network, name, peers))
-        aside = rejoin.begin_anew(data_dir, name, welcome)
+    with lock_directory(data_dir) if data_dir.is_dir() else contextlib.nullcontext():
+        welcome = asyncio.run(rejoin.request_admission(network, name, peers))
+        aside = rejoin.reset_directory(data_dir, name, welcome)
         renew_pin(data_dir, welcome.cluster)
     kept = f"; the previous data is in {aside}" if aside is not None else ""
     click.echo(f"{data_dir} is now member {name} of cluster {welcome.cluster}{kept}")

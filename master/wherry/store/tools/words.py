@@ -12,11 +12,11 @@ from wherry.store.members import membership
 from wherry.store.mvcc.entry import (
     Alarm,
     Command,
+    CommandOrigin,
     Compact,
     Expire,
     Forget,
     Grant,
-    Origin,
     Register,
     Revoke,
     Transact,
@@ -46,8 +46,8 @@ from wherry.store.raft.record import (
     RESET,
     TIME,
     VOTER,
-    Meta,
-    records,
+    WalMeta,
+    iter_records,
 )
 from wherry.store.tools.inspection import KINDS
 
@@ -55,7 +55,7 @@ _MAX_OPS: Final = 4  # of a transaction, that are named one by one
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class RecordLine:
     """One log record as `wherry store dump` prints it; `index` is 0 except for an ENTRY."""
 
     file: str
@@ -74,25 +74,25 @@ class Line:
         return asdict(self)
 
 
-def describe_segment(name: str, data: bytes) -> Iterator[Line]:
+def describe_segment(name: str, data: bytes) -> Iterator[RecordLine]:
     """Yield a description of each record of a log segment, up to the first bad one."""
-    for offset, kind, a, b, payload in records(data):
+    for offset, kind, a, b, payload in iter_records(data):
         term = {HARD: a, ENTRY: b, RESET: b}.get(kind, 0)
         index = a if kind == ENTRY else 0
-        yield Line(
+        yield RecordLine(
             name,
             offset,
             KINDS.get(kind, f"{kind}?"),
             index,
             term,
             len(payload),
-            _record(kind, a, b, payload),
+            _format_record(kind, a, b, payload),
         )
 
 
-def _record(kind: int, a: int, b: int, payload: bytes) -> str:
+def _format_record(kind: int, a: int, b: int, payload: bytes) -> str:
     if kind == META:
-        meta = msgspec.msgpack.decode(payload, type=Meta)
+        meta = msgspec.msgpack.decode(payload, type=WalMeta)
         age = "a new disk" if meta.fresh else "a voter"
         known = f" ({meta.id:x})" if meta.id else ""
         base = f"; joined {describe_members(meta.base)}" if meta.base else ""
@@ -122,7 +122,7 @@ def describe_command(payload: bytes) -> str:
     if payload[:1] != COMMAND:
         return f"of type {payload[:1].hex() or 'none'}, {len(payload)} bytes"
     try:
-        return _command(decode_command(payload[1:]))
+        return _format_command(decode_command(payload[1:]))
     except msgspec.MsgspecError as error:
         return f"a command that this version does not know: {error}"
 
@@ -138,97 +138,102 @@ def describe_members(data: bytes) -> str:
     )
 
 
-def _command(command: Command) -> str:
+def _format_command(command: Command) -> str:
     match command:
         case Expire(leases):
-            return f"end leases {', '.join(_lease(lease) for lease, _ in leases)}"
+            return f"end leases {', '.join(_format_lease(lease) for lease, _ in leases)}"
         case Register():
             return "open a session"
         case Forget(session):
             return f"close session {session}"
         case _:
-            return _asked(command) + _origin(command.origin)
+            return _format_client_command(command) + _format_session(command.origin)
 
 
-def _asked(command: Txn | Transact | Grant | Revoke | Compact | Alarm) -> str:
+def _format_client_command(command: Txn | Transact | Grant | Revoke | Compact | Alarm) -> str:
     match command:
         case Txn():
-            return _txn(command)
+            return _format_txn(command)
         case Transact():
-            return _op(command.body)
+            return _format_op(command.body)
         case Grant(_, ttl_s, lease):
-            return f"grant lease {_lease(lease)} for {ttl_s} s"
+            return f"grant lease {_format_lease(lease)} for {ttl_s} s"
         case Revoke(_, lease):
-            return f"revoke lease {_lease(lease)}"
+            return f"revoke lease {_format_lease(lease)}"
         case Compact(_, revision):
             return f"compact to revision {revision}"
         case Alarm(_, member, kind, active):
             return f"{'raise' if active else 'end'} alarm {kind} of member {member:x}"
 
 
-def _txn(txn: Txn) -> str:
+def _format_txn(txn: Txn) -> str:
     if not txn.checks and not txn.failure and len(txn.success) == 1:
-        return _op(txn.success[0])
-    return _choice(txn.checks, txn.success, txn.failure)
+        return _format_op(txn.success[0])
+    return _format_conditional(txn.checks, txn.success, txn.failure)
 
 
-def _choice(
+def _format_conditional(
     checks: Sequence[Check | RangeCheck], success: Sequence[EntryOp], failure: Sequence[EntryOp]
 ) -> str:
     if_ = " and ".join(
-        f"{c.target.value}({_checked(c)}) {c.op} {_short(c.operand)}" for c in checks
+        f"{c.target.value}({_format_compared_keys(c)}) {c.op} {_format_operand(c.operand)}"
+        for c in checks
     )
-    text = f"txn if {if_ or 'true'} then {_ops(success)}"
-    return f"{text} else {_ops(failure)}" if failure else text
+    text = f"txn if {if_ or 'true'} then {_format_ops(success)}"
+    return f"{text} else {_format_ops(failure)}" if failure else text
 
 
-def _checked(check: Check | RangeCheck) -> str:
-    return _span(check.key, check.end) if isinstance(check, RangeCheck) else _key(check.key)
+def _format_compared_keys(check: Check | RangeCheck) -> str:
+    return (
+        _format_key_range(check.key, check.end)
+        if isinstance(check, RangeCheck)
+        else _format_key(check.key)
+    )
 
 
-def _ops(ops: Sequence[EntryOp]) -> str:
+def _format_ops(ops: Sequence[EntryOp]) -> str:
     more = f" and {len(ops) - _MAX_OPS} more" if len(ops) > _MAX_OPS else ""
-    return f"[{'; '.join(_op(op) for op in ops[:_MAX_OPS])}{more}]"
+    return f"[{'; '.join(_format_op(op) for op in ops[:_MAX_OPS])}{more}]"
 
 
-def _op(op: EntryOp) -> str:
+def _format_op(op: EntryOp) -> str:
     match op:
         case PutOp(key, value, lease):
-            under = f" under lease {_lease(lease)}" if lease else ""
-            return f"put {_key(key)}, {len(value)} bytes{under}"
+            under = f" under lease {_format_lease(lease)}" if lease else ""
+            return f"put {_format_key(key)}, {len(value)} bytes{under}"
         case DeleteOp(key, end):
-            return f"delete {_span(key, end)}"
+            return f"delete {_format_key_range(key, end)}"
         case RangeOp(key, end):
-            return f"range {_span(key, end)}"
+            return f"range {_format_key_range(key, end)}"
         case UpdateOp(key, value):
             what = "its lease" if value is None else f"{len(value)} bytes"
-            return f"update {_key(key)}: {what}"
+            return f"update {_format_key(key)}: {what}"
         case TxnOp():
-            return _choice(op.checks, op.success, op.failure)
+            return _format_conditional(op.checks, op.success, op.failure)
 
 
-def _span(key: bytes, end: bytes | None) -> str:
-    return _key(key) if end is None else f"[{_key(key)}, {_key(end)})"
+def _format_key_range(key: bytes, end: bytes | None) -> str:
+    return _format_key(key) if end is None else f"[{_format_key(key)}, {_format_key(end)})"
 
 
-def _key(key: bytes) -> str:
+def _format_key(key: bytes) -> str:
     return key.decode(errors="backslashreplace").replace("\0", "\\0") or '""'
 
 
-def _short(operand: int | bytes) -> str:
+def _format_operand(operand: int | bytes) -> str:
     return str(operand) if isinstance(operand, int) else f"{len(operand)} bytes"
 
 
-def _lease(lease: int) -> str:
+def _format_lease(lease: int) -> str:
     return f"{lease:x}" if lease else "of its own choice"
 
 
-def _origin(origin: Origin) -> str:
+def _format_session(origin: CommandOrigin) -> str:
     return f"  (session {origin.session} seq {origin.seq})" if origin.session else ""
 
 
 @dataclass(frozen=True, slots=True)
-class Prefix:
+class PrefixUsage:
     """The number and total size of the live keys under a prefix such as `/registry/pods`."""
 
     prefix: str
@@ -236,14 +241,14 @@ class Prefix:
     bytes: int
 
 
-def prefixes(state: MvccState, depth: int = 2) -> list[Prefix]:
+def usage_by_prefix(state: MvccState, depth: int = 2) -> list[PrefixUsage]:
     """Count the live keys and their bytes by the first `depth` path parts, largest first."""
     keys: Counter[str] = Counter()
     sizes: Counter[str] = Counter()
     for key in state.all_keys():
-        kv = state.current(key)
+        kv = state.current_version(key)
         if kv is not None:
-            name = "/".join(_key(key).split("/")[: depth + 1])
+            name = "/".join(_format_key(key).split("/")[: depth + 1])
             keys[name] += 1
             sizes[name] += len(kv.key) + len(kv.value)
-    return [Prefix(name, keys[name], size) for name, size in sizes.most_common()]
+    return [PrefixUsage(name, keys[name], size) for name, size in sizes.most_common()]

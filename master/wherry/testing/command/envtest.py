@@ -14,11 +14,11 @@ import click
 
 from wherry.process.flags import Flag, Group
 from wherry.testing.envtest.arguments import IGNORE
-from wherry.testing.envtest.programs import variables, write_programs
+from wherry.testing.envtest.programs import envtest_variables, write_programs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class EnvtestFlags:
     """The flags of `wherry envtest`: controllers to run, and API server flags to ignore."""
 
     controllers: Annotated[
@@ -36,7 +36,7 @@ class Flags:
     ] = ()
 
 
-def _programs(flags: Flags) -> Path:
+def _write_envtest_binaries(flags: EnvtestFlags) -> Path:
     if flags.nodes is not None and flags.controllers != "all":
         raise click.UsageError("--nodes needs --controllers all")
     own = [f"--wherry-controllers={flags.controllers}"]
@@ -52,13 +52,13 @@ def command() -> None:
 
 
 @command.command()
-def env(flags: Flags) -> None:
+def env(flags: EnvtestFlags) -> None:
     """Print the variables for a POSIX shell: eval "$(wherry envtest env)"."""
-    for name, value in variables(_programs(flags), os.environ).items():
+    for name, value in envtest_variables(_write_envtest_binaries(flags), os.environ).items():
         click.echo(f"export {name}={shlex.quote(value)}")
 
 
 @command.command()
-def path(flags: Flags) -> None:
+def path(flags: EnvtestFlags) -> None:
     """Print the directory of the two programs, for KUBEBUILDER_ASSETS."""
-    click.echo(_programs(flags))
+    click.echo(_write_envtest_binaries(flags))

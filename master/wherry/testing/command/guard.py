@@ -23,7 +23,7 @@ _POLLS: Final = 250
 """How often processes are polled after each signal; together that takes five seconds."""
 
 
-def marked(mark: str) -> set[int]:
+def find_marked_pids(mark: str) -> set[int]:
     """Return the pids of processes with a `NAME=VALUE` environment entry starting with `mark`."""
     found, entry = set(), b"\0" + os.fsencode(mark)
     for process in Path("/proc").glob("[0-9]*"):
@@ -33,7 +33,7 @@ def marked(mark: str) -> set[int]:
     return found
 
 
-def end_marked(mark: str) -> None:
+def kill_marked_processes(mark: str) -> None:
     """End the processes whose environment has an entry starting with `mark`, and wait for them.
 
     They get SIGTERM first, and SIGKILL if they are still there after five seconds.
@@ -41,7 +41,7 @@ def end_marked(mark: str) -> None:
     for number in (signal.SIGTERM, signal.SIGKILL):
         told: set[int] = set()
         for _ in range(_POLLS):
-            if not (left := marked(mark)):
+            if not (left := find_marked_pids(mark)):
                 return
             for pid in left - told:
                 with suppress(OSError):
@@ -53,5 +53,5 @@ def end_marked(mark: str) -> None:
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     sys.stdin.buffer.read()
-    end_marked(sys.argv[1])
+    kill_marked_processes(sys.argv[1])
     shutil.rmtree(sys.argv[2], ignore_errors=True)

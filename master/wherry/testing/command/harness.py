@@ -20,11 +20,17 @@ from wherry.process.flags import FILE, Flag
 from wherry.testing.client import WaitError
 from wherry.testing.cluster import Cluster
 from wherry.testing.command import guard
-from wherry.testing.command.program import Ended, Interrupted, NotStartedError, Programs, exit_code
+from wherry.testing.command.program import (
+    Interrupted,
+    NotStartedError,
+    ProgramResult,
+    ProgramRunner,
+    exit_code,
+)
 from wherry.testing.command.protocol import VARIABLE
-from wherry.testing.command.server import Server
+from wherry.testing.command.server import SessionServer
 from wherry.testing.command.session import Forks
-from wherry.testing.no_proxy import no_proxy
+from wherry.testing.no_proxy import no_proxy_variables
 
 _MANIFESTS: Final = (".yaml", ".yml", ".json")
 _MAX_DIRECTORY_BYTES: Final = 70
@@ -35,7 +41,7 @@ _OPEN_FILES: Final = 10_240
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Setup:
+class HarnessFlags:
     """The flags that `wherry test` and `wherry sweep` share."""
 
     prepare: Annotated[
@@ -89,7 +95,7 @@ class Harness:
     """Prepares a template cluster, and runs the user's program on forks of it."""
 
     def __init__(
-        self, setup: Setup, template: Cluster, programs: Programs, directory: Path
+        self, setup: HarnessFlags, template: Cluster, programs: ProgramRunner, directory: Path
     ) -> None:
         self.template = template
         self._setup = setup
@@ -102,7 +108,7 @@ class Harness:
         for are_programs, paths in groupby(self._setup.prepare, _is_program):
             if are_programs:
                 for path in paths:
-                    self._prepare_by(path)
+                    self._run_prepare_program(path)
                 continue
             together = [*paths]  # so that definitions come first, in whichever file they are
             try:
@@ -112,7 +118,7 @@ class Harness:
                 raise ConfigError(f"--prepare {named}: {error.message}") from error
         self.template.advance(0)  # what the controllers do now, each fork need not do
 
-    def _prepare_by(self, path: Path) -> None:
+    def _run_prepare_program(self, path: Path) -> None:
         env = _environment(self.template, self._directory / "none")
         ended = self._programs.run([str(path.absolute())], env)
         if ended.received:
@@ -129,7 +135,7 @@ class Harness:
         *,
         output: IO[bytes] | None = None,
         stop: Callable[[], str] = str,
-    ) -> Ended:
+    ) -> ProgramResult:
         """Start `--operator`, run the test program `command`, then end its leftover processes.
 
         The program is ended if the operator fails, as it would wait in vain. Without
@@ -139,18 +145,18 @@ class Harness:
         path = self._directory / f"{next(self._serial)}.sock"
         self._start_operator(cluster)
         programs = self._programs
-        run = programs.run if output is None else partial(programs.run_unseen, to=output)
+        run = programs.run if output is None else partial(programs.run_captured, to=output)
         env = _environment(cluster, path)
-        with closing(Server(path, cluster, forks)):
-            ended = run(command, env, lambda: self._operators_end(cluster) or stop())
-        guard.end_marked(f"{VARIABLE}={path}")
+        with closing(SessionServer(path, cluster, forks)):
+            ended = run(command, env, lambda: self._operator_exit_message(cluster) or stop())
+        guard.kill_marked_processes(f"{VARIABLE}={path}")
         return ended
 
     def _start_operator(self, cluster: Cluster) -> None:
         setup = self._setup
         if setup.operator is None:
             return
-        env = _own_cache(cluster)
+        env = _kubectl_cache_env(cluster)
         if setup.forward is not None:
             service, _, port = setup.forward.partition(":")
             hook = cluster.forward(service, int(port or 0))
@@ -167,7 +173,7 @@ class Harness:
         with suppress(WaitError):  # it has ended or never rests, which the run will show
             cluster.wait_quiet(_QUIET_S, timeout=_START_S)
 
-    def _operators_end(self, cluster: Cluster) -> str:
+    def _operator_exit_message(self, cluster: Cluster) -> str:
         if self._setup.operator is None:
             return ""
         state = cluster.call("states")["operator"]
@@ -177,15 +183,15 @@ class Harness:
 
 
 @contextmanager
-def harness(setup: Setup) -> Iterator[Harness]:
+def open_harness(setup: HarnessFlags) -> Iterator[Harness]:
     """Start and prepare the template cluster, and yield a `Harness` for it.
 
     No process or file is left behind, however this process ends.
     """
-    programs = Programs()
-    _allow_open_files()
+    programs = ProgramRunner()
+    _raise_open_file_limit()
     with ExitStack() as stack:
-        directory = stack.enter_context(_guarded_directory())
+        directory = stack.enter_context(_self_cleaning_directory())
         template = Cluster(
             nodes=setup.nodes,
             hollow_rules=setup.hollow_rules or (),
@@ -200,7 +206,7 @@ def harness(setup: Setup) -> Iterator[Harness]:
 
 
 @contextmanager
-def _guarded_directory() -> Iterator[Path]:
+def _self_cleaning_directory() -> Iterator[Path]:
     """Yield a private directory for sockets, which `guard.py` removes when this process ends."""
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_DIRECTORY_BYTES
     directory = Path(tempfile.mkdtemp(prefix="wherry-", dir=None if is_short else "/tmp"))  # noqa: S108
@@ -214,7 +220,7 @@ def _guarded_directory() -> Iterator[Path]:
         yield directory
 
 
-def _allow_open_files() -> None:
+def _raise_open_file_limit() -> None:
     """Raise the soft RLIMIT_NOFILE: each fork takes about six files, and 256 or 1,024 is usual."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, _OPEN_FILES)
@@ -235,10 +241,10 @@ def _environment(cluster: Cluster, socket: Path) -> dict[str, str]:
     other = ("KUBERNETES_SERVICE_", "KUBERNETES_MASTER", "HELM_KUBE")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(other)}
     own = {"KUBECONFIG": str(cluster.kubeconfig), VARIABLE: str(socket)}
-    return kept | no_proxy(kept) | _own_cache(cluster) | own
+    return kept | no_proxy_variables(kept) | _kubectl_cache_env(cluster) | own
 
 
-def _own_cache(cluster: Cluster) -> dict[str, str]:
+def _kubectl_cache_env(cluster: Cluster) -> dict[str, str]:
     """Return a `KUBECACHEDIR` variable that gives kubectl a separate cache for `cluster`.
 
     kubectl's default cache is keyed by port, and later test clusters may reuse a port.

@@ -50,7 +50,7 @@ class NotStartedError(WherryError):
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ProgramResult:
     """The result of running a test program: its exit code, and whether it was interrupted.
 
     Attributes:
@@ -64,7 +64,7 @@ class Ended:
     stopped: str = ""
 
 
-class Programs:
+class ProgramRunner:
     """Runs the user's programs as children, and handles the signals that this process receives."""
 
     def __init__(self) -> None:
@@ -74,9 +74,9 @@ class Programs:
         self._interrupted = 0
         self._pending: list[int] = []
         for number in self._handled:
-            signal.signal(number, self._handle)
+            signal.signal(number, self._handle_signal)
 
-    def _handle(self, number: int, _frame: object) -> None:
+    def _handle_signal(self, number: int, _frame: object) -> None:
         if self._raises:
             self._raises = False  # a second signal must not cut the clean-up short
             self._interrupted = number
@@ -85,45 +85,48 @@ class Programs:
 
     def run(
         self, command: Sequence[str], env: Mapping[str, str], stop: Callable[[], str] = str
-    ) -> Ended:
+    ) -> ProgramResult:
         """Run a program to its end, with this process's input and output. For the main thread.
 
         `stop` is called twice a second; a non-empty result is a reason to end the program.
         """
         self._raises = False
         # The descriptors that the shell gave stay open, such as make's jobserver or `<(...)`.
-        with _child(command, env=env, close_fds=False) as child, _blocked(self._handled):
+        with (
+            _spawn_child(command, env=env, close_fds=False) as child,
+            _block_signals(self._handled),
+        ):
             ended = self._wait(child, stop)
         self._raises = not ended.received
         return ended
 
-    def run_unseen(
+    def run_captured(
         self,
         command: Sequence[str],
         env: Mapping[str, str],
         stop: Callable[[], str],
         *,
         to: IO[bytes],
-    ) -> Ended:
+    ) -> ProgramResult:
         """Run a program to its end without a terminal or stdin, writing its output to `to`.
 
         Unlike `run`, this works in any thread. The program is killed when `stop` returns a reason.
         """
-        with _child(
+        with _spawn_child(
             command, env=env, stdin=subprocess.DEVNULL, stdout=to, stderr=to, start_new_session=True
         ) as child:
             try:
                 while not self._interrupted:
                     with suppress(subprocess.TimeoutExpired):
-                        return Ended(child.wait(_CHECK_S))
+                        return ProgramResult(child.wait(_CHECK_S))
                     if stopped := stop():
-                        return Ended(-signal.SIGKILL, stopped=stopped)
+                        return ProgramResult(-signal.SIGKILL, stopped=stopped)
             finally:
                 with suppress(ProcessLookupError, PermissionError):
                     os.killpg(child.pid, signal.SIGKILL)
         raise Interrupted(self._interrupted)
 
-    def _wait(self, child: subprocess.Popen[bytes], stop: Callable[[], str]) -> Ended:
+    def _wait(self, child: subprocess.Popen[bytes], stop: Callable[[], str]) -> ProgramResult:
         received, stopped = 0, ""
         check_at, kill_at = _CLOCK.monotonic() + _CHECK_S, float("inf")
         while child.poll() is None or self._pending:
@@ -138,7 +141,7 @@ class Programs:
                 kill_at = min(kill_at, now + GRACE_S)
             if now >= kill_at:
                 child.kill()
-        return Ended(child.returncode, received, stopped)
+        return ProgramResult(child.returncode, received, stopped)
 
     def _next_signal(self) -> tuple[int, bool]:
         """Wait briefly for a signal; return its number (0 if none) and whether a key sent it.
@@ -157,7 +160,7 @@ class Programs:
 
 
 @contextmanager
-def _child(command: Sequence[str], **how: Any) -> Iterator[subprocess.Popen[bytes]]:
+def _spawn_child(command: Sequence[str], **how: Any) -> Iterator[subprocess.Popen[bytes]]:
     try:
         child = subprocess.Popen(command, **how)  # noqa: S603  # the user's own command
     except OSError as error:
@@ -170,7 +173,7 @@ def _child(command: Sequence[str], **how: Any) -> Iterator[subprocess.Popen[byte
 
 
 @contextmanager
-def _blocked(numbers: set[signal.Signals]) -> Iterator[None]:
+def _block_signals(numbers: set[signal.Signals]) -> Iterator[None]:
     """Block the signals `numbers`, so that they stay pending until the next `sigtimedwait`.
 
     Unlike a signal handler, `sigtimedwait` tells who sent a signal.

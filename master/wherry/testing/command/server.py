@@ -1,4 +1,4 @@
-"""The Unix socket of a test program: a `Session` for each connection, in threads.
+"""The Unix socket of a test program: a `ClientSession` for each connection, in threads.
 
 A call may last long, as a `wait` or an `advance` by a year. Each connection therefore has a second
 thread, which ends the fork as soon as the client has hung up. A client that has only finished
@@ -16,7 +16,7 @@ from typing import Final
 from wherry.api.errors import WherryError
 from wherry.testing.cluster import Cluster
 from wherry.testing.command.protocol import MAX_LINE_BYTES
-from wherry.testing.command.session import Forks, Session
+from wherry.testing.command.session import ClientSession, Forks
 
 _BACKLOG: Final = 4096
 """The listen backlog; it is large because Go's dial fails when a Unix socket's backlog is full."""
@@ -27,7 +27,7 @@ _TOO_LONG: Final = {
 }
 
 
-class Server:
+class SessionServer:
     """Serves the Unix socket `$WHERRY_TEST_SOCKET`, from construction until `close`.
 
     There is no authentication: only the permissions of the socket's directory keep other users out.
@@ -66,13 +66,13 @@ class Server:
             except OSError:  # too many open files: other tests will end
                 self._closing.wait(_RETRY_S)
                 continue
-            thread = threading.Thread(target=self._attend, args=[connection], daemon=True)
+            thread = threading.Thread(target=self._serve_connection, args=[connection], daemon=True)
             self._connections[connection] = thread
             thread.start()
 
-    def _attend(self, connection: socket.socket) -> None:
-        session = Session(self._shared, self._forks)
-        threading.Thread(target=_answer, args=[connection, session], daemon=True).start()
+    def _serve_connection(self, connection: socket.socket) -> None:
+        session = ClientSession(self._shared, self._forks)
+        threading.Thread(target=_answer_calls, args=[connection, session], daemon=True).start()
         hang_up = select.poll()
         hang_up.register(connection, select.POLLHUP)
         hang_up.poll()
@@ -81,7 +81,7 @@ class Server:
         del self._connections[connection]
 
 
-def _answer(connection: socket.socket, session: Session) -> None:
+def _answer_calls(connection: socket.socket, session: ClientSession) -> None:
     try:
         with suppress(OSError), connection.makefile("rb") as lines:
             while line := lines.readline(MAX_LINE_BYTES + 1):
@@ -89,7 +89,7 @@ def _answer(connection: socket.socket, session: Session) -> None:
                     connection.sendall(json.dumps(_TOO_LONG).encode() + b"\n")
                     return
                 if line.strip():
-                    connection.sendall(json.dumps(session.answer(line)).encode() + b"\n")
+                    connection.sendall(json.dumps(session.answer_call(line)).encode() + b"\n")
     finally:
         _hang_up(connection)
 

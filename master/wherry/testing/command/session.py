@@ -19,12 +19,12 @@ _OURS: Final = ("KUBECONFIG", calls.VARIABLE)
 identity."""
 
 
-class Session:
+class ClientSession:
     """One client's connection to the test socket, with its injected faults and its fork.
 
     Calls act on `shared`, the cluster of `$KUBECONFIG`, until the client sends `fork`.
 
-    `answer` is for one thread at a time. Another may call `close` meanwhile.
+    `answer_call` is for one thread at a time. Another may call `close` meanwhile.
     """
 
     def __init__(self, shared: Cluster, forks: Forks) -> None:
@@ -38,13 +38,13 @@ class Session:
         self._injections: dict[int, Injection] = {}
         self._holds: dict[int, ExitStack] = {}
 
-    def answer(self, line: bytes) -> Json:
+    def answer_call(self, line: bytes) -> Json:
         """Perform the call in the JSON `line`; return a dict with `result` or `error`."""
         try:
             call = calls.parse_call(line)
             if self._is_closed and not isinstance(call, calls.Close):
                 raise ConfigError("this connection is closed: open another")  # noqa: TRY301
-            result = self._perform(call)
+            result = self._perform_call(call)
         except StatusError as error:
             return {"error": error.message, "reason": error.to_status()["reason"]}
         except AssertionError as error:  # a wait
@@ -63,10 +63,10 @@ class Session:
             self._cleanup.close()
 
     @singledispatchmethod
-    def _perform(self, call: calls.Call) -> object:
+    def _perform_call(self, call: calls.Call) -> object:
         raise NotImplementedError(type(call).__name__)
 
-    @_perform.register
+    @_perform_call.register
     def _fork(self, _call: calls.Fork) -> Json:
         with self._lock:
             if self._is_closed or not self._is_new:
@@ -74,25 +74,25 @@ class Session:
             self._cluster = self._cleanup.enter_context(self._forks())
         return {"kubeconfig": str(self._cluster.kubeconfig), "server": self._cluster.server}
 
-    @_perform.register
+    @_perform_call.register
     def _close(self, _call: calls.Close) -> None:
         self.close()
 
-    @_perform.register
-    def _report(self, _call: calls.Report) -> str:
+    @_perform_call.register
+    def _get_report(self, _call: calls.Report) -> str:
         return self._cluster.report()
 
     # Objects
 
-    @_perform.register
+    @_perform_call.register
     def _apply(self, call: calls.Apply) -> list[Json]:
         return self._cluster.apply(call.manifests, namespace=call.namespace)
 
-    @_perform.register
+    @_perform_call.register
     def _get(self, call: calls.Get) -> object:
         return self._cluster.get(call.what, namespace=call.namespace, labels=call.labels)
 
-    @_perform.register
+    @_perform_call.register
     def _wait(self, call: calls.Wait) -> object:
         return self._cluster.wait(
             call.what,
@@ -102,43 +102,43 @@ class Session:
             timeout=call.timeout,
         )
 
-    @_perform.register
+    @_perform_call.register
     def _patch(self, call: calls.Patch) -> Json:
         return self._cluster.patch(
             call.what, call.patch, namespace=call.namespace, subresource=call.subresource
         )
 
-    @_perform.register
+    @_perform_call.register
     def _delete(self, call: calls.Delete) -> None:
         self._cluster.delete(call.what, namespace=call.namespace)
 
     # The clock, nodes and pods
 
-    @_perform.register
+    @_perform_call.register
     def _advance(self, call: calls.Advance) -> None:
         self._cluster.advance(call.seconds, settle=call.settle)
 
-    @_perform.register
+    @_perform_call.register
     def _jump(self, call: calls.Jump) -> None:
         self._cluster.jump(call.seconds)
 
-    @_perform.register
-    def _time(self, _call: calls.Time) -> Json:
+    @_perform_call.register
+    def _get_time(self, _call: calls.Time) -> Json:
         return {"now": self._cluster.now, "offset": self._cluster.offset}
 
-    @_perform.register
-    def _rules(self, call: calls.Rules) -> None:
+    @_perform_call.register
+    def _set_hollow_rules(self, call: calls.Rules) -> None:
         self._cluster.set_hollow_rules(call.rules)
 
-    @_perform.register
+    @_perform_call.register
     def _stop_node(self, call: calls.StopNode) -> None:
         self._cluster.stop_node(call.name)
 
-    @_perform.register
+    @_perform_call.register
     def _start_node(self, call: calls.StartNode) -> None:
         self._cluster.start_node(call.name)
 
-    @_perform.register
+    @_perform_call.register
     def _crash(self, call: calls.Crash) -> None:
         self._cluster.crash(
             call.pod, namespace=call.namespace, container=call.container, exit_code=call.exit_code
@@ -146,12 +146,12 @@ class Session:
 
     # Operators
 
-    @_perform.register
-    def _forbidden(self, _call: calls.Forbidden) -> list[str]:
+    @_perform_call.register
+    def _list_forbidden(self, _call: calls.Forbidden) -> list[str]:
         return self._cluster.forbidden()
 
-    @_perform.register
-    def _kubeconfig(self, call: calls.Kubeconfig) -> Json:
+    @_perform_call.register
+    def _issue_kubeconfig(self, call: calls.Kubeconfig) -> Json:
         if bool(call.service_account) == bool(call.user) or (call.groups and not call.user):
             raise ConfigError("kubeconfig: give either service_account, or user and groups")
         account = call.service_account
@@ -160,8 +160,8 @@ class Session:
         user = call.user or f"system:serviceaccount:{namespace or 'default'}:{name}"
         return {"user": user, "kubeconfig": str(path)}
 
-    @_perform.register
-    def _run(self, call: calls.Run) -> Json:
+    @_perform_call.register
+    def _run_operator(self, call: calls.Run) -> Json:
         started = self._cluster.run(
             call.command,
             name=call.name,
@@ -171,8 +171,8 @@ class Session:
         )
         return {"name": started.name, "user": started.user, "kubeconfig": str(started.kubeconfig)}
 
-    @_perform.register
-    def _operator(self, call: calls.Operator) -> Json:
+    @_perform_call.register
+    def _control_operator(self, call: calls.Operator) -> Json:
         found = next((each for each in self._cluster.operators if each.name == call.name), None)
         if found is None:
             raise ConfigError(f"no operator named {call.name!r} was started in this cluster")
@@ -186,29 +186,29 @@ class Session:
             actions[call.action]()
         return {"pid": found.pid, "returncode": found.returncode, "output": found.output}
 
-    @_perform.register
-    def _forward(self, call: calls.Forward) -> Json:
+    @_perform_call.register
+    def _forward_webhook(self, call: calls.Forward) -> Json:
         hook = self._cluster.forward(call.service, call.port)
         return {"port": hook.port, "cert_dir": str(hook.cert_dir)}
 
-    @_perform.register
-    def _stand_in(self, call: calls.StandIn) -> None:
+    @_perform_call.register
+    def _add_stand_in(self, call: calls.StandIn) -> None:
         ports = {int(port): local for port, local in call.ports.items()}
         self._cluster.stand_in(call.match, ports=ports, exec=call.exec)
 
-    @_perform.register
+    @_perform_call.register
     def _wait_quiet(self, call: calls.WaitQuiet) -> None:
         self._cluster.wait_quiet(call.seconds, timeout=call.timeout)
 
-    @_perform.register
-    def _writes(self, call: calls.Writes) -> list[str]:
+    @_perform_call.register
+    def _list_writes(self, call: calls.Writes) -> list[str]:
         if not self._cluster.operators:  # or a manager in the client's process would seem idle
             raise ConfigError("writes are counted only for an operator that run has started")
         return self._cluster.writes(call.verb, call.resource)
 
     # Faults
 
-    @_perform.register
+    @_perform_call.register
     def _inject(self, call: calls.Inject) -> int:
         number = next(self._ids)
         self._injections[number] = self._cluster.faults.of(call.user).inject(
@@ -222,33 +222,33 @@ class Session:
         )
         return number
 
-    @_perform.register
+    @_perform_call.register
     def _wait_fault(self, call: calls.WaitFault) -> None:
         if call.id not in self._injections:
             raise ConfigError(f"inject has not returned the id {call.id} on this connection")
         self._injections[call.id].wait(call.timeout)
 
-    @_perform.register
+    @_perform_call.register
     def _end_watches(self, call: calls.EndWatches) -> int:
         faults = self._cluster.faults.of(call.user)
         end = faults.expire_watches if call.expire else faults.cut_watches
         return end(call.resource)
 
-    @_perform.register
+    @_perform_call.register
     def _hold_watches(self, call: calls.HoldWatches) -> int:
         faults = self._cluster.faults.of(call.user)
-        return self._begin(faults.hold_watches(call.resource, expire=call.expire))
+        return self._begin_hold(faults.hold_watches(call.resource, expire=call.expire))
 
-    @_perform.register
-    def _revision(self, _call: calls.Revision) -> str:
+    @_perform_call.register
+    def _get_revision(self, _call: calls.Revision) -> str:
         return str(self._cluster.faults.revision())
 
-    @_perform.register
+    @_perform_call.register
     def _stale_reads(self, call: calls.StaleReads) -> int:
         faults = self._cluster.faults.of(call.user)
-        return self._begin(faults.stale_reads(call.revision, call.resource))
+        return self._begin_hold(faults.stale_reads(call.revision, call.resource))
 
-    def _begin(self, hold: AbstractContextManager[None]) -> int:
+    def _begin_hold(self, hold: AbstractContextManager[None]) -> int:
         number = next(self._ids)
         with self._lock:
             ending = self._cleanup.enter_context(ExitStack())
@@ -256,7 +256,7 @@ class Session:
         self._holds[number] = ending
         return number
 
-    @_perform.register
+    @_perform_call.register
     def _cancel(self, call: calls.Cancel) -> None:
         if call.id in self._injections:
             self._injections[call.id].cancel()

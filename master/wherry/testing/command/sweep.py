@@ -18,7 +18,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.process.flags import Argument, Command, Flag
 from wherry.testing.cluster import Cluster
-from wherry.testing.command.harness import Harness, Setup, harness, run_command
+from wherry.testing.command.harness import Harness, HarnessFlags, open_harness, run_command
 from wherry.testing.faults import runs
 
 _SECONDS: Final = click.FloatRange(0, 86_400, min_open=True)
@@ -32,10 +32,10 @@ _SHOWN_SECONDS: Final = Flag(metavar="SECONDS")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class SweepFlags:
     """The flags of `wherry sweep`: which faults are tried, and how a run is judged."""
 
-    setup: Setup
+    setup: HarnessFlags
     only: Annotated[
         str | None, "Try only these faults, such as crash,stale-read.", Flag(metavar="FAULT,...")
     ] = None
@@ -71,7 +71,7 @@ def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster
     clock, taken = SystemClock(), threading.Lock()
     deadline = clock.monotonic() + timeout_s
 
-    def the_only_fork() -> AbstractContextManager[Cluster]:
+    def take_single_fork() -> AbstractContextManager[Cluster]:
         if not taken.acquire(blocking=False):
             raise ConfigError(
                 "under wherry sweep a program gets one fork: "
@@ -79,11 +79,11 @@ def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster
             )
         return nullcontext(cluster)  # the sweep compares its objects after the program has ended
 
-    def is_late() -> str:
+    def timeout_message() -> str:
         return f"it ran for --test-timeout, {timeout_s:g} s" if clock.monotonic() > deadline else ""
 
     with tempfile.TemporaryFile() as output:
-        ended = made.run(program, cluster, the_only_fork, output=output, stop=is_late)
+        ended = made.run(program, cluster, take_single_fork, output=output, stop=timeout_message)
         if not ended.code and not cluster.operators:
             raise ConfigError(
                 "there is no operator to sweep: give --operator, or start one with the call run"
@@ -93,17 +93,17 @@ def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster
         output.seek(0)
         text = output.read().decode(errors="replace")
         why = ended.stopped or f"{program[0]} exited with code {ended.code}"
-        return f"{': '.join(filter(None, (why, last_words(text))))}\n{text}"
+        return f"{': '.join(filter(None, (why, last_informative_line(text))))}\n{text}"
 
 
-def last_words(output: str) -> str:
+def last_informative_line(output: str) -> str:
     """Return the last line of a failed test's output that says more than that it has failed."""
     lines = (" ".join(line.split()) for line in reversed(click.unstyle(output).splitlines()))
     last = next((line for line in lines if not _CLOSING.match(line)), "")
     return "".join(filter(str.isprintable, last[:_SHOWN_CHARACTERS]))
 
 
-def _replay_line(program: tuple[str, ...], fault: object) -> str:
+def _replay_command(program: tuple[str, ...], fault: object) -> str:
     """Return the `wherry sweep` command line that replays only the run with `fault`."""
     context, words = click.get_current_context(), ["wherry", "sweep"]
     for option in context.command.params:
@@ -115,20 +115,20 @@ def _replay_line(program: tuple[str, ...], fault: object) -> str:
     return shlex.join([*words, "--fault", str(fault), "--", *program])
 
 
-def _sweep(flags: Flags, program: tuple[str, ...]) -> int:
-    settings = runs.Settings.parse(
+def _sweep(flags: SweepFlags, program: tuple[str, ...]) -> int:
+    settings = runs.SweepSettings.parse(
         only=flags.only,
         replay=flags.fault,
         settle_s=flags.settle,
         timeout_s=flags.timeout,
         ignored=[*flags.ignore],
     )
-    with harness(flags.setup) as made:
+    with open_harness(flags.setup) as made:
         verdict = runs.sweep(
             made.template,
             partial(_run_test, made, program, flags.test_timeout),
             settings,
-            replay_line=partial(_replay_line, program),
+            replay_line=partial(_replay_command, program),
             progress=partial(click.echo, err=True) if flags.verbose else lambda _: None,
             interrupted=click.echo,
             jobs=flags.jobs,
@@ -143,7 +143,7 @@ def _sweep(flags: Flags, program: tuple[str, ...]) -> int:
 
 @click.command("sweep", context_settings={"allow_interspersed_args": False}, cls=Command)
 def command(
-    flags: Flags, program: Annotated[tuple[str, ...], Argument(metavar="-- TEST...")]
+    flags: SweepFlags, program: Annotated[tuple[str, ...], Argument(metavar="-- TEST...")]
 ) -> None:
     """Run TEST on a new cluster for each fault at each write of an operator, and compare the ends.
 

@@ -14,11 +14,11 @@ import click
 from wherry.api.errors import WherryError
 from wherry.process.flags import Argument, Command
 from wherry.testing.cluster import Cluster
-from wherry.testing.command.harness import Setup, harness, run_command
+from wherry.testing.command.harness import HarnessFlags, open_harness, run_command
 
 
 @contextmanager
-def _fork(template: Cluster, forbidden: set[str]) -> Iterator[Cluster]:
+def _forked_cluster(template: Cluster, forbidden: set[str]) -> Iterator[Cluster]:
     """Yield a fork of `template`; afterwards add its operators' 403 messages to `forbidden`."""
     with template.fork() as cluster:
         yield cluster
@@ -26,10 +26,10 @@ def _fork(template: Cluster, forbidden: set[str]) -> Iterator[Cluster]:
             forbidden.update(cluster.forbidden())
 
 
-def _test(setup: Setup, program: tuple[str, ...]) -> int:
+def _run_test_program(setup: HarnessFlags, program: tuple[str, ...]) -> int:
     forbidden: set[str] = set()
-    with harness(setup) as made, _fork(made.template, forbidden) as cluster:
-        ended = made.run(program, cluster, partial(_fork, made.template, forbidden))
+    with open_harness(setup) as made, _forked_cluster(made.template, forbidden) as cluster:
+        ended = made.run(program, cluster, partial(_forked_cluster, made.template, forbidden))
         if ended.stopped or (ended.code and ended.received != signal.SIGINT):
             click.echo(cluster.report(), err=True, nl=False)
     if forbidden:
@@ -42,11 +42,11 @@ def _test(setup: Setup, program: tuple[str, ...]) -> int:
 
 @click.command("test", context_settings={"allow_interspersed_args": False}, cls=Command)
 def command(
-    flags: Setup, program: Annotated[tuple[str, ...], Argument(metavar="-- COMMAND...")]
+    flags: HarnessFlags, program: Annotated[tuple[str, ...], Argument(metavar="-- COMMAND...")]
 ) -> None:
     """Run COMMAND with $KUBECONFIG naming a new cluster, and exit with its code.
 
     If COMMAND fails, a report on the cluster follows. On the socket that $WHERRY_TEST_SOCKET
     names, each test can get a fork of the cluster, and move its clock or inject faults.
     """
-    run_command(partial(_test, flags, program))
+    run_command(partial(_run_test_program, flags, program))

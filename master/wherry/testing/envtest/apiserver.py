@@ -17,12 +17,12 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.pki.certificates import create_signing_key
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.system.text import read_text
 from wherry.testing.envtest.arguments import translate
 
 if TYPE_CHECKING:
-    from wherry.testing.beside import Beside
+    from wherry.testing.beside import InProcessComponents
 
 log = logging.getLogger(__name__)
 _NAME: Final = "envtest"
@@ -39,20 +39,20 @@ _GC: Final = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class EnvtestApiServerFlags:
     """The flags of `wherry apiserver`, plus the `--wherry-*` flags that `wherry envtest` adds."""
 
-    apiserver: wherry_apiserver.Flags
+    apiserver: wherry_apiserver.ApiServerFlags
     wherry_controllers: Literal["none", "gc", "all"] = "none"
     wherry_nodes: int = 0
 
 
 @process_command(_NAME)
-def command(process: ProcessOptions, flags: Flags) -> None:
+def command(process: ProcessOptions, flags: EnvtestApiServerFlags) -> None:
     """Serve until SIGTERM, or until the parent is gone."""
     parent = os.getppid()
 
-    async def main(runtime: Runtime) -> None:
+    async def main(runtime: ProcessRuntime) -> None:
         async with asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(_serve(flags, runtime))
             while os.getppid() == parent:  # noqa: ASYNC110  no portable event tells of it
@@ -63,17 +63,19 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     run(main, process)
 
 
-async def _serve(flags: Flags, runtime: Runtime) -> None:
+async def _serve(flags: EnvtestApiServerFlags, runtime: ProcessRuntime) -> None:
     own = flags.apiserver
     TlsFiles(own.tls_cert_file, own.tls_private_key_file, own.client_ca_file).check()
     config = _registry_config(own)
     first = replace(wherry_apiserver.bootstrap_config(own, config), ca="", certificate=None)
-    beside = None if flags.wherry_controllers == "none" else _beside(flags, config)
+    beside = None if flags.wherry_controllers == "none" else _build_components(flags, config)
     with open_audit_log(own.audit, clock=runtime.clock, rng=runtime.rng) as audit:
-        assembly = wherry_apiserver.assembled(own, config, first, runtime, audit, dialer=beside)
+        assembly = wherry_apiserver.open_api_server(
+            own, config, first, runtime, audit, dialer=beside
+        )
         async with assembly as server, asyncio.TaskGroup() as tasks:
             tasks.create_task(server.run(listen=False))
-            while not server.ready:  # noqa: ASYNC110  its checks are polled
+            while not server.is_ready:  # noqa: ASYNC110  its checks are polled
                 await asyncio.sleep(_STEP_S)
             if beside is not None:
                 beside.start(server, tasks.create_task, runtime.clock, runtime.rng)
@@ -84,12 +86,14 @@ async def _serve(flags: Flags, runtime: Runtime) -> None:
             await server.http.run()  # last, because envtest begins at the first 200 of /healthz
 
 
-def _beside(flags: Flags, config: RegistryConfig) -> "Beside":
-    from wherry.testing.beside import Beside  # only here: it loads every component
+def _build_components(
+    flags: EnvtestApiServerFlags, config: RegistryConfig
+) -> "InProcessComponents":
+    from wherry.testing.beside import InProcessComponents  # only here: it loads every component
     from wherry.testing.credentials import Pki
 
     certificate, everything = flags.apiserver.tls_cert_file, flags.wherry_controllers == "all"
-    return Beside(
+    return InProcessComponents(
         Pki(certificate.with_name("wherry")),  # in the directory that envtest removes
         flags.wherry_nodes if everything else None,
         controllers=("*",) if everything else _GC,
@@ -98,13 +102,13 @@ def _beside(flags: Flags, config: RegistryConfig) -> "Beside":
     )
 
 
-def _registry_config(flags: wherry_apiserver.Flags) -> RegistryConfig:
+def _registry_config(flags: wherry_apiserver.ApiServerFlags) -> RegistryConfig:
     config = wherry_apiserver.registry_config(flags)
     # Suites create the ServiceAccount `default` themselves, and count a namespace's ConfigMaps.
-    return replace(config, namespace_content=False, tokens=_usable(config.tokens))
+    return replace(config, namespace_content=False, tokens=_with_usable_signing_key(config.tokens))
 
 
-def _usable(tokens: TokenConfig) -> TokenConfig:
+def _with_usable_signing_key(tokens: TokenConfig) -> TokenConfig:
     """Return `tokens`, with a new signing key if Wherry cannot use the given one.
 
     Older envtest versions pass an RSA key, while Wherry signs ServiceAccount tokens with EC P-256.

@@ -28,7 +28,7 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     Raises:
         ConfigError: a flag asks for something that Wherry would not do.
     """
-    given = [each.lstrip("-").partition("=") for each in _joined(arguments)]
+    given = [each.lstrip("-").partition("=") for each in _join_flag_values(arguments)]
     dropped = {IGNORE, *_WITHOUT_MEANING, *(value for name, _, value in given if name == IGNORE)}
     flags = ["--store=memory://", "--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]
     flags += ["--tls-min-version=VersionTLS12", "--no-dns-service"]
@@ -52,7 +52,7 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     return flags + passed
 
 
-def _joined(arguments: Sequence[str]) -> list[str]:
+def _join_flag_values(arguments: Sequence[str]) -> list[str]:
     """Join each `--NAME VALUE` into `--NAME=VALUE`; kube-apiserver has no positional arguments."""
     words: list[str] = []
     for word in arguments:

@@ -27,8 +27,10 @@ def write_programs(cache: Path, flags: Sequence[str]) -> Path:
         ConfigError: they cannot be written.
     """
     scripts = {
-        "etcd": _script("etcd", ["-I", "-S", str(Path(__file__).with_name("etcd.py"))]),
-        "kube-apiserver": _script("kube-apiserver", ["-Pm", f"{__package__}.apiserver", *flags]),
+        "etcd": _render_script("etcd", ["-I", "-S", str(Path(__file__).with_name("etcd.py"))]),
+        "kube-apiserver": _render_script(
+            "kube-apiserver", ["-Pm", f"{__package__}.apiserver", *flags]
+        ),
     }
     name = hashlib.sha256(b"".join(scripts.values())).hexdigest()[:16]
     directory = cache.absolute() / "wherry" / "envtest" / name
@@ -43,7 +45,7 @@ def write_programs(cache: Path, flags: Sequence[str]) -> Path:
     return directory
 
 
-def _script(program: str, arguments: Sequence[str]) -> bytes:
+def _render_script(program: str, arguments: Sequence[str]) -> bytes:
     """Return a shell script that runs a stand-in; it answers envtest's `--help` without Python."""
     about = f"Wherry {version('wherry')} stands in for {program} under envtest."
     return os.fsencode(
@@ -53,7 +55,7 @@ def _script(program: str, arguments: Sequence[str]) -> bytes:
     )
 
 
-def variables(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
+def envtest_variables(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables to add to `environment` so that envtest runs the scripts in `directory`.
 
     `TEST_ASSET_*` wins over the `KUBEBUILDER_ASSETS` that Makefiles set. Some suites refuse to run

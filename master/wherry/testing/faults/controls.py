@@ -9,7 +9,7 @@ from wherry.api.errors import ConfigError
 from wherry.testing.faults.fault import SWEEP_ONLY, Effect, Fault
 
 
-class Channel(Protocol):
+class ClusterCaller(Protocol):
     """The part of `Cluster` that the fault controls need: calls into the cluster's process."""
 
     def call(self, call: str, /, **arguments: Any) -> Any:
@@ -17,7 +17,7 @@ class Channel(Protocol):
         ...
 
 
-def ask(cluster: Channel, operation: str, **arguments: Any) -> Any:
+def call_injector(cluster: ClusterCaller, operation: str, **arguments: Any) -> Any:
     """Run `Injector.do_<operation>` in the cluster's process, and return its result."""
     return cluster.call("faults", message={"do": operation, **arguments})["result"]
 
@@ -25,16 +25,18 @@ def ask(cluster: Channel, operation: str, **arguments: Any) -> Any:
 class Injection:
     """A handle on a fault from `Faults.inject`, to count its hits, wait for them or cancel it."""
 
-    def __init__(self, cluster: Channel, user: str, fault: Fault, times: int) -> None:
+    def __init__(self, cluster: ClusterCaller, user: str, fault: Fault, times: int) -> None:
         self._cluster = cluster
         self._fault = fault
         self._times = times
-        self.number: int = ask(cluster, "inject", user=user, fault=astuple(fault), times=times)
+        self.number: int = call_injector(
+            cluster, "inject", user=user, fault=astuple(fault), times=times
+        )
 
     @property
     def count(self) -> int:
         """How many requests have had the fault."""
-        return int(ask(self._cluster, "given", number=self.number))
+        return int(call_injector(self._cluster, "given", number=self.number))
 
     def wait(self, timeout: float = 60) -> None:
         """Wait until the fault has hit as many requests as `times` asked for in `inject`.
@@ -43,7 +45,9 @@ class Injection:
             AssertionError: it has not within `timeout` seconds.
         """
         least = self._times
-        count = ask(self._cluster, "given", number=self.number, least=least, timeout_s=timeout)
+        count = call_injector(
+            self._cluster, "given", number=self.number, least=least, timeout_s=timeout
+        )
         if count < least:
             raise AssertionError(
                 f"'{self._fault}' happened {count} of {least} times within {timeout:g} s"
@@ -51,7 +55,7 @@ class Injection:
 
     def cancel(self) -> None:
         """Stop injecting the fault, so that further matching requests are served normally."""
-        ask(self._cluster, "cancel", number=self.number)
+        call_injector(self._cluster, "cancel", number=self.number)
 
 
 class Faults:
@@ -61,7 +65,7 @@ class Faults:
     method raises `ConfigError` for a resource that the cluster does not serve.
     """
 
-    def __init__(self, cluster: Channel, user: str = "") -> None:
+    def __init__(self, cluster: ClusterCaller, user: str = "") -> None:
         self._cluster = cluster
         self._user = user
 
@@ -103,7 +107,7 @@ class Faults:
             raise ConfigError(f"only the sweep injects the fault {effect}: use --wherry-sweep-only")
         if times < 1:
             raise ConfigError(f"times must be at least 1, not {times}")
-        chosen = Fault(effect, verb, self._resolve(resource), namespace, name, nth)
+        chosen = Fault(effect, verb, self._resolve_resource(resource), namespace, name, nth)
         return Injection(self._cluster, self._user, chosen, times)
 
     def cut_watches(self, resource: str = "") -> int:
@@ -121,11 +125,11 @@ class Faults:
 
         With `expire`, the watches end with 410 Expired instead of getting the events.
         """
-        return self._hold(resource, expires=expire)
+        return self._holding_watches(resource, expires=expire)
 
     def revision(self) -> int:
         """Return the cluster's resourceVersion, for `stale_reads`."""
-        return int(ask(self._cluster, "revision"))
+        return int(call_injector(self._cluster, "revision"))
 
     def stale_reads(self, revision: int | str, resource: str = "") -> AbstractContextManager[None]:
         """Serve reads as if the API server's cache lagged at `revision`, during the block.
@@ -134,27 +138,29 @@ class Faults:
         """
         if not str(revision).isdecimal() or not int(revision):
             raise ConfigError(f"{revision!r} is not a resourceVersion: use faults.revision()")
-        return self._hold(resource, revision=int(revision))
+        return self._holding_watches(resource, revision=int(revision))
 
     @contextmanager
-    def _hold(self, resource: str, **fields: Any) -> Iterator[None]:
-        whole = self._watchable(resource)
-        number = ask(self._cluster, "hold", user=self._user, resource=whole, **fields)
+    def _holding_watches(self, resource: str, **fields: Any) -> Iterator[None]:
+        whole = self._resolve_watch_resource(resource)
+        number = call_injector(self._cluster, "hold", user=self._user, resource=whole, **fields)
         try:
             yield
         finally:
-            ask(self._cluster, "release", number=number)
+            call_injector(self._cluster, "release", number=number)
 
     def _end_watches(self, resource: str, *, expired: bool) -> int:
-        whole = self._watchable(resource)
+        whole = self._resolve_watch_resource(resource)
         return int(
-            ask(self._cluster, "end_watches", user=self._user, resource=whole, expired=expired)
+            call_injector(
+                self._cluster, "end_watches", user=self._user, resource=whole, expired=expired
+            )
         )
 
-    def _watchable(self, resource: str) -> str:
+    def _resolve_watch_resource(self, resource: str) -> str:
         if "/" in resource:
             raise ConfigError(f"name a whole resource here, not {resource!r}")
-        return self._resolve(resource)
+        return self._resolve_resource(resource)
 
-    def _resolve(self, resource: str) -> str:
-        return str(ask(self._cluster, "resolve", resource=resource)) if resource else ""
+    def _resolve_resource(self, resource: str) -> str:
+        return str(call_injector(self._cluster, "resolve", resource=resource)) if resource else ""

@@ -84,7 +84,7 @@ _VERBS: Final = {
 """The verbs that each effect can hit; an effect that is not listed can hit every write."""
 
 
-class Change(StrEnum):
+class WriteEffect(StrEnum):
     """The effect that an API write had on its object, such as none, created or deleted."""
 
     NONE = "none"
@@ -96,7 +96,7 @@ class Change(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class ApiCall:
     """An API request, as faults are matched against it and as a sweep records it.
 
     Attributes:
@@ -117,34 +117,34 @@ class Call:
     name: str = ""
     conditional: bool = False
     by_test: bool = False
-    change: Change = Change.UPDATED
+    change: WriteEffect = WriteEffect.UPDATED
     replaced: str = ""
     rolls: str = ""
 
     def __str__(self) -> str:
         """Format the request like `update deployments.apps/scale default/web`."""
-        return f"{self.verb} {self.resource} {self._place}".strip()
+        return f"{self.verb} {self.resource} {self._namespaced_name}".strip()
 
     @property
-    def _place(self) -> str:
+    def _namespaced_name(self) -> str:
         return "/".join(filter(None, (self.namespace, self.name)))
 
     @property
     def key(self) -> str:
         """The object's key in a sweep's end state, such as `deployments.apps default/web`."""
-        return f"{self.whole} {self._place}"
+        return f"{self.base_resource} {self._namespaced_name}"
 
     @property
-    def whole(self) -> str:
+    def base_resource(self) -> str:
         """The resource without its subresource, such as `deployments.apps`."""
         return self.resource.partition("/")[0]
 
     @property
-    def is_work(self) -> bool:
+    def is_sweep_target(self) -> bool:
         """Whether a sweep tries faults at this request: any write but Events and Lease updates."""
-        if self.whole == LEASES:
+        if self.base_resource == LEASES:
             return self.verb in ("create", "delete")
-        return self.verb in WRITES and self.whole not in BACKGROUND
+        return self.verb in WRITES and self.base_resource not in BACKGROUND
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,18 +180,22 @@ class Fault:
         if self.nth < 1:
             raise ConfigError(f"requests are counted from 1, so nth cannot be {self.nth}")
 
-    def matches(self, call: Call) -> bool:
+    def matches(self, call: ApiCall) -> bool:
         """Tell whether `call` has this fault's verb, resource and object, ignoring `nth`."""
         return (
             call.by_test == self.by_test
             and self.effect not in AFTERWARDS
             and (call.verb == self.verb if self.verb else call.verb in WRITES)
-            and (call.resource == self.resource if self.resource else call.whole not in BACKGROUND)
+            and (
+                call.resource == self.resource
+                if self.resource
+                else call.base_resource not in BACKGROUND
+            )
             and self.namespace in ("", call.namespace)
             and self.name in ("", "*", call.name)
         )
 
-    def hits(self, call: Call, succeeded: int) -> bool:
+    def hits(self, call: ApiCall, succeeded: int) -> bool:
         """Tell whether `call` gets the fault, after `succeeded` matching requests succeeded."""
         possible = call.conditional or self.effect is not Effect.CONFLICT
         return possible and succeeded + 1 >= self.nth and self.matches(call)

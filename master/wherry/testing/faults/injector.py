@@ -16,11 +16,11 @@ import orjson
 from wherry.api.errors import ConfigError
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.verbs import Verbs
-from wherry.testing.faults.fault import Change, Effect, Fault
-from wherry.testing.faults.operators import Host, Operators
-from wherry.testing.faults.rival import find
-from wherry.testing.faults.schedule import Hold, Record, Rule, Schedule
-from wherry.testing.faults.state import NOT_COMPARED, change
+from wherry.testing.faults.fault import Effect, Fault, WriteEffect
+from wherry.testing.faults.operators import FaultHost, OperatorSupervisor
+from wherry.testing.faults.rival import find_target
+from wherry.testing.faults.schedule import FaultRule, FaultSchedule, RequestRecord, WatchHold
+from wherry.testing.faults.state import NOT_COMPARED, classify_change
 from wherry.testing.faults.verbs import FaultyVerbs
 
 Message = dict[str, Any]
@@ -49,11 +49,11 @@ class Injector:
 
     _verbs: FaultyVerbs
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: FaultHost) -> None:
         self._host = host
-        self.operators = Operators(host)
+        self.operators = OperatorSupervisor(host)
         self.ignored: Sequence[str] = ()
-        self._schedule = Schedule(self._pid_of)
+        self._schedule = FaultSchedule(self._pid_of)
         self._settle_s = 0.5
         self._began = 0
         self._ending = 0
@@ -61,21 +61,21 @@ class Injector:
         self._looked_at = self._changes = 0
 
     @property
-    def restarts(self) -> bool:
+    def restarts_operators(self) -> bool:
         """Whether an operator that exits is started again."""
         return self.operators.restarts
 
-    def forget(self) -> None:
+    def clear_records(self) -> None:
         """Clear the record of the operators' requests and processes, which a fork must not inherit."""
-        self._schedule.record = Record()
-        self.operators.forget()
+        self._schedule.record = RequestRecord()
+        self.operators.clear_records()
 
-    def wrap(self, verbs: Verbs) -> Verbs:
-        """Wrap the API server's `verbs` so that they can fail; call this once, before `control`."""
+    def wrap_verbs(self, verbs: Verbs) -> Verbs:
+        """Wrap the API server's `verbs` so that they can fail; call this once, before `handle_control_message`."""
         self._verbs = FaultyVerbs(verbs, self._schedule, self)
         return self._verbs
 
-    async def control(self, message: Message) -> Message:
+    async def handle_control_message(self, message: Message) -> Message:
         """Run the `do_*` method that `message["do"]` names, and return `{"result": ...}`.
 
         The other keys of `message` are the method's arguments.
@@ -104,15 +104,15 @@ class Injector:
         result = operations[arguments.pop("do")](**arguments)
         return {"result": await result if asyncio.iscoroutine(result) else result}
 
-    # -- `verbs.Surroundings` ---------------------------------------------------------------
+    # -- `verbs.InjectorServices` ---------------------------------------------------------------
 
     def revision(self) -> int:
         """Return the cluster's resourceVersion."""
         return self._host.registry.feed.revision
 
-    def hold_until_quiet(self, hold: Hold) -> None:
+    def hold_until_quiet(self, hold: WatchHold) -> None:
         """Withhold the watch events that `hold` covers until the cluster has become idle."""
-        self.when_quiet(partial(self._catch_up, self._hold(hold)))
+        self.call_when_quiet(partial(self._release_hold_and_wait, self._start_hold(hold)))
 
     def delay_collector(self) -> None:
         """Pause the garbage collector's deletions until the cluster has become idle."""
@@ -121,41 +121,41 @@ class Injector:
             self._host.collecting.set()
 
         self._host.collecting.clear()
-        self.when_quiet(resume)
+        self.call_when_quiet(resume)
 
-    def when_quiet(self, end: Callable[[], Awaitable[object]]) -> None:
+    def call_when_quiet(self, end: Callable[[], Awaitable[object]]) -> None:
         """In the background, wait until the cluster is idle, then call `end` to end a fault.
 
         The wait is bounded, and operators that a fault has killed are started again first.
         """
         self._ending += 1
 
-        async def wait() -> None:
-            await self._quiet(self._settle_s * _HOLD, self._settle_s * _LONGEST_HOLD)
-            self.operators.mark("the fault ends")
-            self.operators.revive()
+        async def wait_then_end() -> None:
+            await self._wait_quiet(self._settle_s * _HOLD, self._settle_s * _LONGEST_HOLD)
+            self.operators.add_timeline_note("the fault ends")
+            self.operators.restart_killed()
             await end()
             self._ending -= 1
 
-        self._host.spawn(wait())
+        self._host.spawn(wait_then_end())
 
-    async def _catch_up(self, number: int) -> None:
+    async def _release_hold_and_wait(self, number: int) -> None:
         """Release the watch hold `number`, and give the watches that this ends time to reopen."""
         before = list(self._verbs.watches)
         self.do_release(number)
         ended = {(watch.user, watch.resource) for watch in before if watch.ended}
 
-        def are_back() -> bool:
+        def watches_reopened() -> bool:
             return ended <= {(w.user, w.resource) for w in self._verbs.watches if not w.ended}
 
-        await self._until(are_back, _RELIST_S)
+        await self._poll_until(watches_reopened, _RELIST_S)
 
     # -- single faults ----------------------------------------------------------------------
 
     def do_resolve(self, resource: str) -> str:
         """Resolve a kubectl-style resource name: `deploy/scale` gives `deployments.apps/scale`."""
         name, slash, part = resource.lower().partition("/")
-        for row in self._host.registry.catalogue.rows:
+        for row in self._host.registry.catalogue.served_resources:
             kind = row.kind
             names = (kind.plural, kind.kind.lower(), *row.short_names)
             if name in names or name in (f"{each}.{kind.group}" for each in names):
@@ -169,7 +169,7 @@ class Injector:
 
         `fault` lists the fields of a `Fault`, in order.
         """
-        rule = Rule(user, Fault(Effect(fault[0]), *fault[1:]), times)
+        rule = FaultRule(user, Fault(Effect(fault[0]), *fault[1:]), times)
         if rule.fault.effect is Effect.CRASH and user and not self._pid_of(user):
             raise ConfigError(f"the user {user!r} has no process to crash: use cluster.run first")
         self._schedule.rules.append(rule)
@@ -178,7 +178,7 @@ class Injector:
     async def do_given(self, number: int, least: int = 0, timeout_s: float = 0) -> int:
         """Return how many requests rule `number` has hit, waiting up to `timeout_s` for `least`."""
         rule = self._schedule.rules[number]
-        await self._until(lambda: rule.given >= least, timeout_s)
+        await self._poll_until(lambda: rule.given >= least, timeout_s)
         return rule.given
 
     def do_cancel(self, number: int) -> None:
@@ -187,18 +187,18 @@ class Injector:
 
     async def do_revision(self) -> int:
         """Return a resourceVersion that includes every acknowledged write."""
-        await self._tick()
+        await self._sleep_one_tick()
         return self.revision()
 
     def do_hold(self, **fields: Any) -> int:
-        """Start withholding watch events as `Hold(**fields)` says; return the hold's number."""
-        hold = Hold(**fields)
+        """Start withholding watch events as `WatchHold(**fields)` says; return the hold's number."""
+        hold = WatchHold(**fields)
         if hold.revision > self.revision():
             raise ConfigError(f"the cluster has not reached the resourceVersion {hold.revision}")
-        return self._hold(hold)
+        return self._start_hold(hold)
 
-    def _hold(self, hold: Hold) -> int:
-        number = self._schedule.hold(hold)
+    def _start_hold(self, hold: WatchHold) -> int:
+        number = self._schedule.add_hold(hold)
         self._verbs.apply_holds()
         return number
 
@@ -211,14 +211,14 @@ class Injector:
 
     def do_end_watches(self, user: str, resource: str, *, expired: bool) -> int:
         """End the open watches of a user, and return how many there were."""
-        chosen = Hold(user, resource)
+        chosen = WatchHold(user, resource)
         watches = [
             watch
             for watch in self._verbs.watches
-            if self._schedule.covers(chosen, watch.user, watch.resource)
+            if self._schedule.hold_applies(chosen, watch.user, watch.resource)
         ]
         for watch in watches:
-            self._verbs.end(watch, expired=expired)
+            self._verbs.end_watch(watch, expired=expired)
         return len(watches)
 
     # -- quiet ------------------------------------------------------------------------------
@@ -230,17 +230,17 @@ class Injector:
         and if not, the writes that the operators repeated most.
         """
         record = self._schedule.record
-        await self._until(lambda: not self._ending, timeout_s)
-        await self._until(lambda: not self.operators.are_starting(), timeout_s)
+        await self._poll_until(lambda: not self._ending, timeout_s)
+        await self._poll_until(lambda: not self.operators.are_starting(), timeout_s)
         if self.operators.are_starting():
             return {"rests": False, "busy": []}
         known = len(record.calls)
-        if await self._quiet(quiet_s, timeout_s, at_work=True):
+        if await self._wait_quiet(quiet_s, timeout_s, at_work=True):
             return {"rests": True, "busy": []}
         counts = Counter(
             str(call)
             for call in record.calls[known:]
-            if call.is_work and not call.by_test and call.change != Change.NONE
+            if call.is_sweep_target and not call.by_test and call.change != WriteEffect.NONE
         )
         busiest = counts.most_common(_BUSIEST) if counts.total() > _BUSIEST else []
         return {"rests": False, "busy": [f"{call} ({count} times)" for call, count in busiest]}
@@ -248,37 +248,37 @@ class Injector:
     def do_writes(self) -> list[tuple[Any, ...]]:
         """Return the operators' successful API writes, each as the tuple of a `Call`'s fields."""
         calls = self._schedule.record.calls
-        return [astuple(call) for call in calls if call.is_work and not call.by_test]
+        return [astuple(call) for call in calls if call.is_sweep_target and not call.by_test]
 
-    async def _quiet(self, quiet_s: float, timeout_s: float, *, at_work: bool = False) -> bool:
+    async def _wait_quiet(self, quiet_s: float, timeout_s: float, *, at_work: bool = False) -> bool:
         """Wait for `quiet_s` seconds without an object change or a new kind of operator request.
 
         Return False if no such period begins within `timeout_s`. With `at_work`, a running fault or
         a starting operator also counts as activity.
         """
-        last, ticks = self._activity(), 0.0
+        last, ticks = self._activity_counters(), 0.0
 
         def is_quiet() -> bool:
             nonlocal last, ticks
-            activity = self._activity()
+            activity = self._activity_counters()
             if activity != last or (at_work and (self._ending or self.operators.are_starting())):
                 last, ticks = activity, 0.0
             else:
-                ticks += _COMPUTING if self.operators.compute() else 1
+                ticks += _COMPUTING if self.operators.any_uses_cpu() else 1
             retries = at_work and (self._schedule.record.refused or self.operators.exits)
             return ticks * _TICK_S > max(quiet_s, self._settle_s * _WARY if retries else 0)
 
         longest_s = max(quiet_s, self._settle_s * _WARY) / _COMPUTING
-        if await self._until(is_quiet, timeout_s):
+        if await self._poll_until(is_quiet, timeout_s):
             return True
         # A quiet spell that has begun in time may run to its end.
         ended = last
-        await self._until(lambda: is_quiet() or last != ended, longest_s)
+        await self._poll_until(lambda: is_quiet() or last != ended, longest_s)
         return last == ended and is_quiet()
 
-    def _activity(self) -> tuple[int, int]:
+    def _activity_counters(self) -> tuple[int, int]:
         """Return two counters that show activity: of object changes, and of distinct requests."""
-        caches = [cache for cache in self._compared() if cache.changed > self._looked_at]
+        caches = [cache for cache in self._compared_caches() if cache.changed > self._looked_at]
         if any(map(self._has_changed, caches)):
             self._changes += 1
         self._looked_at = max((cache.changed for cache in caches), default=self._looked_at)
@@ -290,7 +290,7 @@ class Injector:
             old, new = (
                 orjson.loads(each.object) if each else None for each in (step.old, step.new)
             )
-            if change(resource, old, new, self.ignored) != Change.NONE:
+            if classify_change(resource, old, new, self.ignored) != WriteEffect.NONE:
                 return True
         return False
 
@@ -303,7 +303,7 @@ class Injector:
 
         `restarts` is set for a run with a fault: operators that exit are then started again.
         """
-        self._schedule.record = Record(sweeping=True)
+        self._schedule.record = RequestRecord(sweeping=True)
         self._settle_s, self.ignored, self._began = settle_s, ignored, self.revision()
         self.operators.restarts, self.operators.finite = restarts, finite
         if restarts:
@@ -311,13 +311,13 @@ class Injector:
 
     async def do_settle(self, timeout_s: float) -> Message:
         """Wait as `do_rest` does, then return the run's final objects and recorded requests."""
-        quiet_s = self._settle_s * (1 if self.restarts else _WARY)
+        quiet_s = self._settle_s * (1 if self.restarts_operators else _WARY)
         rest, record = await self.do_rest(quiet_s, timeout_s), self._schedule.record
         custom = self._host.registry.caches.custom.values()
         return rest | {
             "objects": [
                 (cache.resource.kind.qualified, orjson.loads(entry.object))
-                for cache in self._compared()
+                for cache in self._compared_caches()
                 for entry in cache.scan()
             ],
             "finished": [name for name, p in self._host.processes.items() if p.returncode == 0],
@@ -344,13 +344,15 @@ class Injector:
         if (marked := self._schedule.rules[number].marked) is None:
             return False
         before = self._verbs.stale_reads
-        hold = self._hold(marked)
-        self.operators.mark(f"reads that allow it now see the resourceVersion {marked.revision}")
+        hold = self._start_hold(marked)
+        self.operators.add_timeline_note(
+            f"reads that allow it now see the resourceVersion {marked.revision}"
+        )
         self.operators.restart(marked.user)
-        await self._until(lambda: not self.operators.are_starting(), timeout_s)
-        await self._quiet(self._settle_s, self._settle_s * _LONGEST_HOLD)
-        self.operators.mark("the fault ends")
-        await self._catch_up(hold)
+        await self._poll_until(lambda: not self.operators.are_starting(), timeout_s)
+        await self._wait_quiet(self._settle_s, self._settle_s * _LONGEST_HOLD)
+        self.operators.add_timeline_note("the fault ends")
+        await self._release_hold_and_wait(hold)
         return self._verbs.stale_reads > before
 
     async def do_remove(self, objects: list[list[str]], *, restart: bool) -> bool:
@@ -362,25 +364,27 @@ class Injector:
             self.operators.kill()
         deleted = False
         for resource, namespace, name in objects:
-            target = find(self._host.registry, resource, namespace, name)
+            target = find_target(self._host.registry, resource, namespace, name)
             if target is not None and await target.delete():
-                self.operators.mark(f"fault: another client deletes {resource} {namespace}/{name}")
+                self.operators.add_timeline_note(
+                    f"fault: another client deletes {resource} {namespace}/{name}"
+                )
                 deleted = True
-        self.operators.revive()
+        self.operators.restart_killed()
         return deleted
 
-    async def _until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+    async def _poll_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         for _ in range(round(timeout_s / _TICK_S)):
             if condition():
                 return True
-            await self._tick()
+            await self._sleep_one_tick()
         return condition()
 
-    async def _tick(self) -> None:
+    async def _sleep_one_tick(self) -> None:
         with self._host.loop.real_time():
             await asyncio.sleep(_TICK_S)
 
-    def _compared(self) -> list[WatchCache]:
+    def _compared_caches(self) -> list[WatchCache]:
         caches = self._host.registry.caches
         return [
             cache for cache in caches.values() if cache.resource.kind.qualified not in NOT_COMPARED

@@ -18,7 +18,7 @@ _BY_CHANCE: Final = re.compile(r"\d\d:\d\d:\d\d|^[^a-zA-Z]*$")
 second."""
 
 
-def broken_links(clean: Sequence[Values], actual: Values) -> list[str]:
+def find_shared_value_mismatches(clean: Sequence[Values], actual: Values) -> list[str]:
     """Report fields that contain another field's random value in every `clean` run, but not now.
 
     `clean` are the runs without a fault, and `actual` is the run with one. The result has a line of

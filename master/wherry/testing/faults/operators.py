@@ -21,7 +21,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.registry.registry import Registry
 from wherry.testing.faults.rival import release_leases
 from wherry.testing.loop import REAL, ClusterLoop
-from wherry.testing.processes import Process
+from wherry.testing.processes import OperatorProcess
 
 _LONGEST_START_S: Final = 45.0
 """The longest wait for an operator to start; less than the minute after which clients give up a
@@ -36,7 +36,7 @@ _RESTART_S: Final = 0.5
 _MARKS: Final = 1000
 
 
-class Host(Protocol):
+class FaultHost(Protocol):
     """The parts of the test cluster's process (`Inside`) that fault injection uses."""
 
     @property
@@ -50,7 +50,7 @@ class Host(Protocol):
         ...
 
     @property
-    def processes(self) -> Mapping[str, Process]:
+    def processes(self) -> Mapping[str, OperatorProcess]:
         """The operators' processes, by name."""
         ...
 
@@ -65,7 +65,7 @@ class Host(Protocol):
 
 
 @dataclass(slots=True)
-class _Start:
+class _StartupProgress:
     """The start-up progress of an operator's process: when it first sent a request and a watch.
 
     Times are on the real monotonic clock, and 0 means "not yet".
@@ -89,8 +89,8 @@ class _Start:
             return not self.watched_at
         return self.asked_before and not self.asked_at
 
-    def followed_by(self, pid: int, started_at: float) -> "_Start":
-        return _Start(
+    def for_restart(self, pid: int, started_at: float) -> "_StartupProgress":
+        return _StartupProgress(
             pid,
             self.since if self.is_behind else started_at,
             self.asked_before or bool(self.asked_at),
@@ -98,7 +98,7 @@ class _Start:
         )
 
 
-class Operators:
+class OperatorSupervisor:
     """Kills and restarts the operators' processes, and tells whether they have finished starting.
 
     Attributes:
@@ -109,17 +109,17 @@ class Operators:
         leases: User, namespace and name of each Lease that an operator has written.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: FaultHost) -> None:
         self._host = host
-        self._starts: dict[Process, _Start] = {}
-        self._down: set[Process] = set()
+        self._starts: dict[OperatorProcess, _StartupProgress] = {}
+        self._down: set[OperatorProcess] = set()
         self.restarts = False
         self.finite: Collection[str] = ()
         self.exits = 0
         self.marks: deque[tuple[float, str]] = deque(maxlen=_MARKS)
         self.leases: set[tuple[str, str, str]] = set()
 
-    def forget(self) -> None:
+    def clear_records(self) -> None:
         """Clear the recorded starts, report lines and Leases, after all operators have ended."""
         self._starts.clear()
         self.marks.clear()
@@ -129,27 +129,27 @@ class Operators:
         """Return the pid of the operator process that runs as the API user `user`, or 0."""
         return max((p.pid for p in self._host.processes.values() if p.user == user), default=0)
 
-    def mark(self, text: str) -> None:
+    def add_timeline_note(self, text: str) -> None:
         """Add the line `text` to the failure report's timeline and to each operator's output."""
         self.marks.append((self._host.loop.now(), text))
         for process in self._host.processes.values():
-            process.note(f"[wherry] {text}")
+            process.append_output_line(f"[wherry] {text}")
 
     # -- killing and starting ---------------------------------------------------------------
 
     def kill(self, user: str = "") -> None:
-        """Kill the operators that run as `user` (all if ""), and keep them down until `revive`."""
-        for name, process in self._wanted().items():
+        """Kill the operators that run as `user` (all if ""), and keep them down until `restart_killed`."""
+        for name, process in self._wanted_processes().items():
             if user in ("", process.user):
-                self._start_of(process)
+                self._startup_progress(process)
                 process.kill()
                 process.wanted = True  # unless the test stops it meanwhile
                 self._down.add(process)
-                self.mark(f"{name} was killed")
+                self.add_timeline_note(f"{name} was killed")
 
-    def revive(self) -> None:
+    def restart_killed(self) -> None:
         """Start the operator processes again that `kill` has killed."""
-        for name, process in self._wanted().items():
+        for name, process in self._wanted_processes().items():
             if process in self._down:
                 self._start(name, process)
         self._down.clear()
@@ -157,26 +157,26 @@ class Operators:
     def restart(self, user: str = "") -> None:
         """Kill the operators that run as `user` (all if ""), and start them again."""
         self.kill(user)
-        self.revive()
+        self.restart_killed()
 
     async def restart_exited(self) -> None:
         """Restart operators that exit, as a kubelet would: exiting on an error is correct behaviour."""
         while True:
             await asyncio.sleep(_RESTART_S)
-            for name, process in self._wanted().items():
+            for name, process in self._wanted_processes().items():
                 if process.returncode is not None and process not in self._down:
                     self.exits += 1
-                    self.mark(f"{name} exited with code {process.returncode}")
+                    self.add_timeline_note(f"{name} exited with code {process.returncode}")
                     self._start(name, process)
 
-    def _start(self, name: str, process: Process) -> None:
+    def _start(self, name: str, process: OperatorProcess) -> None:
         held = [(space, lease) for user, space, lease in self.leases if user == process.user]
         self._host.spawn(release_leases(self._host.registry, held))
-        self.mark(f"{name} starts again")
+        self.add_timeline_note(f"{name} starts again")
         with suppress(ConfigError):  # the test has removed the program, and will notice
             process.start()
 
-    def _wanted(self) -> dict[str, Process]:
+    def _wanted_processes(self) -> dict[str, OperatorProcess]:
         return {
             name: each
             for name, each in self._host.processes.items()
@@ -185,80 +185,85 @@ class Operators:
 
     # -- who is at work ---------------------------------------------------------------------
 
-    def saw(self, user: str, verb: str) -> None:
+    def record_request(self, user: str, verb: str) -> None:
         """Record when the operator that runs as `user` sends its first request and watch."""
         for process in self._host.processes.values():
             if process.user == user:
-                start, now = self._start_of(process), REAL.monotonic()
+                start, now = self._startup_progress(process), REAL.monotonic()
                 start.asked_at = start.asked_at or now
                 if verb == "watch":
                     start.watched_at = start.watched_at or now
 
-    def _start_of(self, process: Process) -> _Start:
-        start = self._starts.setdefault(process, _Start(process.pid, process.started_at))
+    def _startup_progress(self, process: OperatorProcess) -> _StartupProgress:
+        start = self._starts.setdefault(process, _StartupProgress(process.pid, process.started_at))
         if start.pid != process.pid:
-            start = self._starts[process] = start.followed_by(process.pid, process.started_at)
+            start = self._starts[process] = start.for_restart(process.pid, process.started_at)
         return start
 
     def are_starting(self) -> bool:
         """Tell whether any operator is still starting up, for the first time or after a restart."""
-        return any(map(self._is_starting, self._wanted().values()))
+        return any(map(self._is_starting, self._wanted_processes().values()))
 
-    def are_awaited(self) -> bool:
+    def should_pause_clock(self) -> bool:
         """Tell whether clock skipping must pause for a starting operator, within a time limit."""
         now = REAL.monotonic()
-        for process in self._wanted().values():
-            start = self._start_of(process)
+        for process in self._wanted_processes().values():
+            start = self._startup_progress(process)
             if now < start.watched_at + _OTHER_WATCHES_S or process in self._down:
                 return True
             if self._is_starting(process) and now < start.since + _LONGEST_START_S:
                 return True
         return False
 
-    def _is_starting(self, process: Process) -> bool:
-        start, now = self._start_of(process), REAL.monotonic()
+    def _is_starting(self, process: OperatorProcess) -> bool:
+        start, now = self._startup_progress(process), REAL.monotonic()
         if process.returncode is not None:
             return self.restarts
         if start.watched_at or start.watched_before or start.asked_before:
             return start.is_behind
         if start.asked_at:
             return now < start.asked_at + _FIRST_WATCH_S
-        if now < start.since + _LONGEST_START_S and _computes(process.pid):
+        if now < start.since + _LONGEST_START_S and _has_runnable_thread(process.pid):
             return True
         alone = not any(each.asked_at or each.asked_before for each in self._starts.values())
         return alone and now < start.since + _SILENT_S
 
-    def compute(self) -> bool:
+    def any_uses_cpu(self) -> bool:
         """Tell whether an operator uses the CPU right now, or waits for it."""
-        return any(_computes(process.pid) for process in self._wanted().values())
+        return any(
+            _has_runnable_thread(process.pid) for process in self._wanted_processes().values()
+        )
 
     # -- for webhooks -----------------------------------------------------------------------
 
     def pids(self) -> set[int]:
         """Return the pids of the operators that are running."""
-        return {each.pid for each in self._wanted().values() if each.returncode is None}
+        return {each.pid for each in self._wanted_processes().values() if each.returncode is None}
 
     def may_listen_soon(self) -> bool:
         """Tell whether an operator started so recently that its webhook server may yet come up.
 
         Operators that a fault keeps down are started first.
         """
-        self.revive()
+        self.restart_killed()
         return any(
-            REAL.monotonic() < self._start_of(process).since + _LONGEST_START_S
+            REAL.monotonic() < self._startup_progress(process).since + _LONGEST_START_S
             if process.returncode is None
             else self.restarts
-            for process in self._wanted().values()
+            for process in self._wanted_processes().values()
         )
 
 
-def _computes(pid: int) -> bool:
+def _has_runnable_thread(pid: int) -> bool:
     """Tell whether a thread of a process or of its descendants is runnable; False without /proc."""
     with suppress(OSError):
         for task in Path(f"/proc/{pid}/task").iterdir():
             if (task / "stat").read_bytes().rpartition(b")")[2][1:2] in (b"R", b"D"):
                 return True
             with suppress(FileNotFoundError):  # not every kernel has this file
-                if any(_computes(int(child)) for child in (task / "children").read_text().split()):
+                if any(
+                    _has_runnable_thread(int(child))
+                    for child in (task / "children").read_text().split()
+                ):
                     return True
     return False

@@ -40,9 +40,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the `Sweep` plugin if a `--wherry-sweep*` or `--wherry-fault` is given."""
+    """Register the `SweepPlugin` plugin if a `--wherry-sweep*` or `--wherry-fault` is given."""
     option = config.option
     if option.wherry_sweep or (option.wherry_sweep_only, option.wherry_fault) != (None, None):
-        from wherry.testing.faults.sweep import Sweep
+        from wherry.testing.faults.sweep import SweepPlugin
 
-        config.pluginmanager.register(Sweep(config), "wherry-sweep")
+        config.pluginmanager.register(SweepPlugin(config), "wherry-sweep")

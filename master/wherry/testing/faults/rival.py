@@ -22,7 +22,7 @@ _PROCESS_IDENTITY: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetObject:
     """An API object that a fault reads or changes as another user, `wherry:faults`.
 
     The methods that write return False if the object is gone or a webhook forbids the change.
@@ -33,21 +33,23 @@ class Target:
     namespace: str
     name: str
 
-    def _request(self, verb: str) -> ApiRequest:
+    def _build_request(self, verb: str) -> ApiRequest:
         return ApiRequest(verb, self.resource, self.namespace, self.name, user=_RIVAL)
 
     async def read(self) -> dict[str, Any] | None:
         """Get the object from the API; return None if that fails or it has no definite name."""
         with suppress(StatusError):
             if self.name not in ("", "*"):
-                found: dict[str, Any] = orjson.loads(await self.verbs.get(self._request("get")))
+                found: dict[str, Any] = orjson.loads(
+                    await self.verbs.get(self._build_request("get"))
+                )
                 return found
         return None
 
     async def patch(self, **patch: object) -> bool:
         """Send the keyword arguments as a JSON merge patch; return whether that succeeded."""
         with suppress(StatusError):
-            await self.verbs.patch(self._request("patch"), patch, PatchType.MERGE)
+            await self.verbs.patch(self._build_request("patch"), patch, PatchType.MERGE)
             return True
         return False
 
@@ -55,21 +57,21 @@ class Target:
         """Delete the object with background propagation; return whether that succeeded."""
         with suppress(StatusError):
             await self.verbs.delete(
-                self._request("delete"), DeleteOptions(propagation="Background")
+                self._build_request("delete"), DeleteOptions(propagation="Background")
             )
             return True
         return False
 
-    async def touch(self) -> bool:
+    async def bump_resource_version(self) -> bool:
         """Bump the object's resourceVersion by adding and removing a label; False on failure."""
         labelled = await self.patch(metadata={"labels": {_LABEL: "true"}})
         return labelled and await self.patch(metadata={"labels": {_LABEL: None}})
 
-    async def annotate(self, *, present: bool) -> bool:
+    async def set_edit_annotation(self, *, present: bool) -> bool:
         """Add or remove the annotation `wherry.io/concurrent-edit`; return False on failure."""
         return await self.patch(metadata={"annotations": {EDIT: "true" if present else None}})
 
-    async def finalize(self, *, present: bool) -> bool:
+    async def set_finalizer(self, *, present: bool) -> bool:
         """Add or remove the finalizer `wherry.io/slow-delete`; return False on failure."""
         while (obj := await self.read()) is not None:
             meta = obj["metadata"]
@@ -78,7 +80,7 @@ class Target:
                 names.append(FINALIZER)
             patch = {"metadata": {"finalizers": names, "resourceVersion": meta["resourceVersion"]}}
             try:
-                await self.verbs.patch(self._request("patch"), patch, PatchType.MERGE)
+                await self.verbs.patch(self._build_request("patch"), patch, PatchType.MERGE)
             except ConflictError:
                 continue
             except StatusError:
@@ -87,19 +89,21 @@ class Target:
         return False
 
 
-def find(registry: Registry, resource: str, namespace: str, name: str) -> Target | None:
-    """Return a `Target` for the named object, or None if `resource` is not served.
+def find_target(
+    registry: Registry, resource: str, namespace: str, name: str
+) -> TargetObject | None:
+    """Return a `TargetObject` for the named object, or None if `resource` is not served.
 
     `resource` is a plural with its group, such as `deployments.apps`.
     """
-    rows = (row for row in registry.catalogue.rows if row.kind.qualified == resource)
-    return next((Target(registry, row, namespace, name) for row in rows), None)
+    rows = (row for row in registry.catalogue.served_resources if row.kind.qualified == resource)
+    return next((TargetObject(registry, row, namespace, name) for row in rows), None)
 
 
 async def release_leases(registry: Registry, leases: Iterable[tuple[str, str]]) -> None:
     """Free the leader Leases of a dead process, or its successor would wait until they expire."""
     for namespace, name in leases:
-        target = find(registry, LEASES, namespace, name)
+        target = find_target(registry, LEASES, namespace, name)
         lease = await target.read() if target else None
         holder = (lease or {}).get("spec", {}).get("holderIdentity", "")
         if target is not None and _PROCESS_IDENTITY.search(holder):

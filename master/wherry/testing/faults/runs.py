@@ -1,6 +1,6 @@
 """Performs the runs of a fault sweep, and judges them.
 
-`sweep` does everything by itself; the pytest plugin drives a `Series` step by step.
+`sweep` does everything by itself; the pytest plugin drives a `SweepSeries` step by step.
 
 Two runs without a fault say which faults are possible and what the end state should be. Each fault
 then gets a run. A last run without one shows more of what differs by itself. Before an alarm
@@ -17,11 +17,22 @@ from typing import Any, Final, Self
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.testing.cluster import Cluster
-from wherry.testing.faults.controls import Channel, Injection, ask
-from wherry.testing.faults.fault import Call, Effect, Fault, parse_effect, parse_fault
-from wherry.testing.faults.plan import Outcome, deleted_last, plan, rebuilt, untried
-from wherry.testing.faults.state import destroyed, end_state, raw_values, varying
-from wherry.testing.faults.verdict import complaints, remarks, restlessness
+from wherry.testing.faults.controls import ClusterCaller, Injection, call_injector
+from wherry.testing.faults.fault import ApiCall, Effect, Fault, parse_effect, parse_fault
+from wherry.testing.faults.plan import (
+    RunOutcome,
+    plan_faults,
+    rebuild_targets,
+    teardown_targets,
+    untried_effect_lines,
+)
+from wherry.testing.faults.state import (
+    deleted_object_keys,
+    end_state,
+    nondeterministic_fields,
+    raw_values,
+)
+from wherry.testing.faults.verdict import find_regressions, find_warnings, never_idle_message
 
 EMPTY: Final = (
     "the sweep has tested nothing: no fault has happened at a write. Check that the test is "
@@ -43,7 +54,7 @@ _KNOWN_S: Final = 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class SweepSettings:
     """The user's options for a fault sweep: faults to try, timeouts and ignored fields.
 
     docs/faults.md describes them.
@@ -76,13 +87,13 @@ class Settings:
         return cls(
             tuple(parse_effect(name.strip()) for name in names),
             None if replay is None else parse_fault(replay),
-            _seconds("settle", settle_s),
-            _seconds("timeout", timeout_s),
+            _parse_seconds("settle", settle_s),
+            _parse_seconds("timeout", timeout_s),
             tuple(ignored),
         )
 
 
-def _seconds(name: str, given: float | str) -> float:
+def _parse_seconds(name: str, given: float | str) -> float:
     try:
         seconds = float(given)
     except (TypeError, ValueError):
@@ -93,7 +104,7 @@ def _seconds(name: str, given: float | str) -> float:
 
 
 @dataclass(slots=True)
-class Run:
+class SweepRun:
     """One run of the test in a sweep, with one `fault` or none.
 
     If the test itself has failed, `outcome` stays None and `failure` says why.
@@ -105,14 +116,14 @@ class Run:
 
     fault: Fault | None = None
     injection: Injection | None = None
-    outcome: Outcome | None = None
+    outcome: RunOutcome | None = None
     failure: str = ""
     report: str = ""
     unrepeated: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class SweepVerdict:
     """The result of a fault sweep: `failure` is "" on a pass, and `summary` says what was tried.
 
     A sweep that `is_empty` has tested nothing: no fault has happened, or nobody has written.
@@ -124,18 +135,18 @@ class Verdict:
 
 
 @dataclass(slots=True)
-class Series:
+class SweepSeries:
     """All runs of one test in a fault sweep.
 
-    For each run the caller calls `arm`, runs the test, calls `finish` if it passed, and then `add`.
+    For each run the caller calls `start_run`, runs the test, calls `finish_run` if it passed, and then `add`.
 
     Attributes:
         obstacle: Why no fault is tried: something is wrong even without one.
     """
 
-    settings: Settings
-    clean: list[Outcome] = field(default_factory=list)
-    faulty: list[Run] = field(default_factory=list)
+    settings: SweepSettings
+    clean: list[RunOutcome] = field(default_factory=list)
+    faulty: list[SweepRun] = field(default_factory=list)
     obstacle: str = ""
     _lasting: list[tuple[list[str], bool]] = field(default_factory=list)
 
@@ -144,11 +155,11 @@ class Series:
         if self.obstacle:
             return []
         replay = self.settings.replay
-        return [replay] if replay else plan(self.clean, self.settings.effects)
+        return [replay] if replay else plan_faults(self.clean, self.settings.effects)
 
-    def arm(self, cluster: Channel, run: Run) -> None:
+    def start_run(self, cluster: ClusterCaller, run: SweepRun) -> None:
         """Start recording on a new cluster and inject `run.fault`, before operators start."""
-        ask(
+        call_injector(
             cluster,
             "record",
             settle_s=self.settings.settle_s,
@@ -159,48 +170,54 @@ class Series:
         if run.fault is not None:
             run.injection = Injection(cluster, "", run.fault, 1)
 
-    def finish(self, cluster: Channel, run: Run) -> None:
+    def finish_run(self, cluster: ClusterCaller, run: SweepRun) -> None:
         """After the test, wait for the expected end state or the timeout, and set `run.outcome`.
 
         The operator is still running. Faults that follow the test, such as `rebuild`, are given
         here.
         """
         timeout_s = self.settings.timeout_s
-        before = ask(cluster, "settle", timeout_s=timeout_s)
-        outcome = self._outcome(before)
+        before = call_injector(cluster, "settle", timeout_s=timeout_s)
+        outcome = self._build_outcome(before)
         if run.fault is None or run.injection is None:
             run.outcome = outcome
             return
         effect, reached = run.fault.effect, None
         match effect:
             case Effect.STALE_READ:
-                reached = ask(cluster, "travel", number=run.injection.number, timeout_s=timeout_s)
+                reached = call_injector(
+                    cluster, "travel", number=run.injection.number, timeout_s=timeout_s
+                )
             case Effect.REBUILD:
-                reached = ask(cluster, "remove", objects=rebuilt(outcome), restart=True)
+                reached = call_injector(
+                    cluster, "remove", objects=rebuild_targets(outcome), restart=True
+                )
             case Effect.TEARDOWN:
-                ask(cluster, "remove", objects=deleted_last(outcome), restart=False)
+                call_injector(cluster, "remove", objects=teardown_targets(outcome), restart=False)
                 reached = True
             case _:
                 pass
-        seen = before if reached is None else ask(cluster, "settle", timeout_s=timeout_s)
+        seen = before if reached is None else call_injector(cluster, "settle", timeout_s=timeout_s)
         seen, outcome = self._await_expected(cluster, run, effect, seen)
         if effect is Effect.STALE_READ:
             later = outcome.calls[len(before["calls"]) :]
-            lost = destroyed(before["objects"], seen["objects"], later, self.settings.ignored)
+            lost = deleted_object_keys(
+                before["objects"], seen["objects"], later, self.settings.ignored
+            )
             outcome = replace(outcome, destroyed=tuple(lost))
         run.outcome = replace(
             outcome, reached=run.injection.count > 0 if reached is None else reached
         )
 
     def _await_expected(
-        self, cluster: Channel, run: Run, effect: Effect, seen: dict[str, Any]
-    ) -> tuple[dict[str, Any], Outcome]:
+        self, cluster: ClusterCaller, run: SweepRun, effect: Effect, seen: dict[str, Any]
+    ) -> tuple[dict[str, Any], RunOutcome]:
         """Give the operator time to mend what differs; return the last look at the cluster."""
         clock, timeout_s = SystemClock(), self.settings.timeout_s
         began = clock.monotonic()
-        while lines := complaints(self.clean, outcome := self._outcome(seen), effect):
+        while lines := find_regressions(self.clean, outcome := self._build_outcome(seen), effect):
             was_waiting = bool(run.unrepeated)
-            self.note_refusal(cluster, run)
+            self.record_unretried_request(cluster, run)
             if was_waiting and not run.unrepeated:  # the retry has come, and gets its own time
                 began = clock.monotonic()
             patience_s = timeout_s * (_RETRY_TIMEOUTS if run.unrepeated else 1)
@@ -209,26 +226,26 @@ class Series:
             if clock.monotonic() > began + patience_s or not outcome.rests:
                 self._lasting.append(state)
                 break
-            seen = ask(cluster, "settle", timeout_s=timeout_s)
+            seen = call_injector(cluster, "settle", timeout_s=timeout_s)
         return seen, outcome
 
-    def note_refusal(self, cluster: Channel, run: Run) -> None:
-        """Set `run.unrepeated`; `finish` does that too, but follows no test that has failed."""
-        run.unrepeated = ask(cluster, "refused")
+    def record_unretried_request(self, cluster: ClusterCaller, run: SweepRun) -> None:
+        """Set `run.unrepeated`; `finish_run` does that too, but follows no test that has failed."""
+        run.unrepeated = call_injector(cluster, "refused")
 
     @property
     def needs_clean_run(self) -> bool:
         """Tell whether another run without a fault might show that an alarm is false."""
         if self.obstacle or self.settings.replay or len(self.clean) >= _CONFIRMED_RUNS:
             return False
-        return any(map(self.wrong, self.faulty))
+        return any(map(self.list_problems, self.faulty))
 
-    def _outcome(self, seen: dict[str, Any]) -> Outcome:
+    def _build_outcome(self, seen: dict[str, Any]) -> RunOutcome:
         state = end_state(seen["objects"], self.settings.ignored)
-        return Outcome(
+        return RunOutcome(
             state=state,
             values=raw_values(seen["objects"], state, seen["began"]),
-            calls=tuple(Call(*fields) for fields in seen["calls"]),
+            calls=tuple(ApiCall(*fields) for fields in seen["calls"]),
             custom=frozenset(seen["custom"]),
             reads_cache=seen["reads_cache"],
             rests=seen["rests"],
@@ -237,7 +254,7 @@ class Series:
             harms=tuple(seen["harms"]),
         )
 
-    def add(self, run: Run) -> None:
+    def add(self, run: SweepRun) -> None:
         """Record a finished run; a failed or never-idle run without a fault sets `obstacle`."""
         if run.fault is not None:
             self.faulty.append(run)
@@ -249,56 +266,62 @@ class Series:
             self.clean.append(run.outcome)
             if run.outcome.busy and not self.obstacle:
                 lines = [
-                    f"without any fault, {restlessness(run.outcome)}",
+                    f"without any fault, {never_idle_message(run.outcome)}",
                     "if it is meant to write so often, have the sweep ignore the fields that change",
                 ]
                 self.obstacle = _with_report("\n  ".join(lines), run)
 
-    def wrong(self, run: Run) -> list[str]:
+    def list_problems(self, run: SweepRun) -> list[str]:
         """Return a line for each thing that went wrong in a run."""
         lines = [f"the test failed: {line}" for line in run.failure.splitlines()[:1]]
         if run.outcome is not None and run.fault is not None:
-            lines += complaints(self.clean, run.outcome, run.fault.effect)
+            lines += find_regressions(self.clean, run.outcome, run.fault.effect)
         elif run.outcome is not None and run.outcome.busy:
-            lines.append(restlessness(run.outcome))
+            lines.append(never_idle_message(run.outcome))
         if len(lines) > _SHOWN_LINES:
             lines[_SHOWN_LINES:] = [f"and {len(lines) - _SHOWN_LINES} more differences"]
         return lines
 
-    def failed_line(self, run: Run) -> str:
+    def failed_line(self, run: SweepRun) -> str:
         """Return the `FAILED` progress line for a run that went wrong, or "" if it passed."""
-        lines = self.wrong(run)
+        lines = self.list_problems(run)
         return f"  FAILED {run.fault}: {lines[0]}" if lines else ""
 
-    def so_far(self, replay_line: Callable[[Fault], str]) -> str:
+    def format_failures_so_far(self, replay_line: Callable[[Fault], str]) -> str:
         """Return a message with the failures found so far, for a sweep that was interrupted."""
         failure = self.verdict(replay_line).failure if self.faulty else ""
         return f"interrupted; {failure or f'none of {len(self.faulty)} runs with a fault failed'}"
 
-    def verdict(self, replay_line: Callable[[Fault], str]) -> Verdict:
+    def verdict(self, replay_line: Callable[[Fault], str]) -> SweepVerdict:
         """Return the sweep's verdict on all runs; `replay_line` gives a fault's replay command."""
         if self.obstacle and not self.faulty:
-            return Verdict(self.obstacle, "no fault was tried")
-        alarms: dict[tuple[str, ...], list[Run]] = {}
+            return SweepVerdict(self.obstacle, "no fault was tried")
+        alarms: dict[tuple[str, ...], list[SweepRun]] = {}
         missed = []
         remarked: dict[str, str] = {}
         for run in self.faulty:
-            if run.fault is not None and (lines := self.wrong(run)):
+            if run.fault is not None and (lines := self.list_problems(run)):
                 alarms.setdefault(tuple(lines), []).append(run)
             elif run.fault is not None and run.outcome is not None:
                 if not run.outcome.reached:
                     missed.append(f"did not happen: {run.fault}")
-                for remark in remarks(self.clean, run.outcome, run.fault.effect):
+                for remark in find_warnings(self.clean, run.outcome, run.fault.effect):
                     remarked.setdefault(remark, f"after {run.fault}: {remark}")
         states = [outcome.state for outcome in self.clean]
         failed = sum(map(len, alarms.values()))
-        failures = [self._alarm(lines, runs, replay_line) for lines, runs in alarms.items()]
+        failures = [
+            self._format_failure_group(lines, runs, replay_line) for lines, runs in alarms.items()
+        ]
         summary = [
             f"writes: {len(self.clean[0].writes)}, runs with a fault: {len(self.faulty)}, "
             f"failed: {failed}",
             *missed,
-            *([] if self.settings.replay else untried(self.clean[0], self.settings.effects)),
-            *(f"differs between clean runs: {each}" for each in varying(states)),
+            *(
+                []
+                if self.settings.replay
+                else untried_effect_lines(self.clean[0], self.settings.effects)
+            ),
+            *(f"differs between clean runs: {each}" for each in nondeterministic_fields(states)),
             *remarked.values(),
         ]
         if not all(outcome.rests for outcome in self.clean):
@@ -308,12 +331,12 @@ class Series:
                 0, f"{failed} of {len(self.faulty)} runs with a fault ended differently"
             )
         failure = "\n\n".join(filter(None, [*failures, self.obstacle]))
-        has_written = any(call.is_work for call in self.clean[0].calls)
+        has_written = any(call.is_sweep_target for call in self.clean[0].calls)
         is_empty = not failure and (len(missed) == len(self.faulty) or not has_written)
-        return Verdict(failure, "\n  ".join(summary), is_empty)
+        return SweepVerdict(failure, "\n  ".join(summary), is_empty)
 
-    def _alarm(
-        self, lines: Sequence[str], runs: Sequence[Run], replay_line: Callable[[Fault], str]
+    def _format_failure_group(
+        self, lines: Sequence[str], runs: Sequence[SweepRun], replay_line: Callable[[Fault], str]
     ) -> str:
         """Describe the `runs` that went wrong in the same way; the first stands for all."""
         first, *others = runs
@@ -330,20 +353,20 @@ class Series:
         return _with_report("\n  ".join(text), first)
 
 
-def _with_report(text: str, run: Run) -> str:
+def _with_report(text: str, run: SweepRun) -> str:
     return f"{text}\n  report: {run.report}" if run.report else text
 
 
 def sweep(
     template: Cluster,
     test: Callable[[Cluster], str],
-    settings: Settings,
+    settings: SweepSettings,
     *,
     replay_line: Callable[[Fault], str],
     progress: Callable[[str], object] = lambda _: None,
     interrupted: Callable[[str], object] = lambda _: None,
     jobs: int = 1,
-) -> Verdict:
+) -> SweepVerdict:
     """Run `test` without faults, then once per possible fault, and return the verdict.
 
     This is the fault sweep for callers other than pytest.
@@ -357,45 +380,45 @@ def sweep(
         interrupted: Gets the failures so far if Ctrl-C or an error ends the runs with a fault.
         jobs: How many runs with a fault go side by side, each in a thread.
     """
-    from wherry.testing.report import Folder, save  # loads the controllers
+    from wherry.testing.report import ReportFolder, save_report  # loads the controllers
 
-    series, forking, folder = Series(settings), threading.Lock(), Folder()
+    series, forking, folder = SweepSeries(settings), threading.Lock(), ReportFolder()
 
-    def perform(fault: Fault | None, line: str = "") -> Run:
-        run = Run(fault)
+    def perform_run(fault: Fault | None, line: str = "") -> SweepRun:
+        run = SweepRun(fault)
         with forking:
             if line:
                 progress(line)
             cluster = template.fork()
         with cluster:
-            series.arm(cluster, run)
+            series.start_run(cluster, run)
             run.failure = test(cluster)
             if run.failure:
-                series.note_refusal(cluster, run)
+                series.record_unretried_request(cluster, run)
             else:
-                series.finish(cluster, run)
-            if lines := series.wrong(run):
+                series.finish_run(cluster, run)
+            if lines := series.list_problems(run):
                 heading = "\n".join([str(fault or "no fault"), *lines, run.failure])
-                run.report = str(save(cluster, heading, folder))
+                run.report = str(save_report(cluster, heading, folder))
         return run
 
     while len(series.clean) < CLEAN_RUNS and not series.obstacle:
-        series.add(perform(None))
+        series.add(perform_run(None))
     faults = series.faults()
     lines = [f"[{number}/{len(faults)}] {fault}" for number, fault in enumerate(faults, 1)]
     try:
         with ThreadPoolExecutor(jobs) as threads:
             # A single job stays in this thread, where Ctrl-C ends it at once.
-            for run in (map if jobs == 1 else threads.map)(perform, faults, lines):
+            for run in (map if jobs == 1 else threads.map)(perform_run, faults, lines):
                 series.add(run)
                 if line := series.failed_line(run):
                     progress(line)
         while series.needs_clean_run:
             progress("a run without a fault, to confirm the failure")
-            series.add(perform(None))
+            series.add(perform_run(None))
         if faults and settings.replay is None:
-            series.add(perform(None))
+            series.add(perform_run(None))
     except BaseException:
-        interrupted(series.so_far(replay_line))
+        interrupted(series.format_failures_so_far(replay_line))
         raise
     return series.verdict(replay_line)

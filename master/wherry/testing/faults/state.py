@@ -20,7 +20,7 @@ from itertools import zip_longest
 from typing import Any, Final
 
 from wherry.api import Object
-from wherry.testing.faults.fault import BACKGROUND, EDIT, Call, Change
+from wherry.testing.faults.fault import BACKGROUND, EDIT, ApiCall, WriteEffect
 
 Path = tuple[str, ...]
 Fields = dict[Path, str]
@@ -74,7 +74,7 @@ _RANDOM: Final = {
 _SHOWN_CHARACTERS: Final = 60
 
 
-def key_of(resource: str, obj: Object) -> str:
+def object_key(resource: str, obj: Object) -> str:
     """Return an object's key in an end state, such as `configmaps default/web`."""
     meta = obj["metadata"]
     namespace = meta.get("namespace")
@@ -88,11 +88,11 @@ def end_state(objects: Iterable[tuple[str, Object]], ignored: Sequence[str] = ()
     leaves out the objects altogether.
     """
     kept = [(resource, obj) for resource, obj in objects if not _is_derived(resource, obj)]
-    generated = _generated(kept)
+    generated = _generated_name_placeholders(kept)
     alike: dict[str, list[Fields]] = defaultdict(list)
     for resource, obj in kept:
-        text = _without_chance(_text(obj), generated)
-        if (found := _fields(resource, text, (*_IGNORED, *ignored))) is not None:
+        text = _mask_random_values(_canonical_json(obj), generated)
+        if (found := _flatten_object(resource, text, (*_IGNORED, *ignored))) is not None:
             alike[found[0]].append(found[1])
     return {
         f"{key} ({number})" if number > 1 else key: fields
@@ -101,7 +101,7 @@ def end_state(objects: Iterable[tuple[str, Object]], ignored: Sequence[str] = ()
     }
 
 
-def _generated(objects: Iterable[tuple[str, Object]]) -> dict[str, str]:
+def _generated_name_placeholders(objects: Iterable[tuple[str, Object]]) -> dict[str, str]:
     return {
         meta["name"]: f"{meta['generateName']}*"
         for meta in (obj["metadata"] for _, obj in objects)
@@ -109,14 +109,16 @@ def _generated(objects: Iterable[tuple[str, Object]]) -> dict[str, str]:
     }
 
 
-def _text(obj: Object) -> str:
+def _canonical_json(obj: Object) -> str:
     meta = obj["metadata"] | {"managedFields": None}
     meta["finalizers"] = sorted(meta.get("finalizers", ()))
     return json.dumps(obj | {"metadata": meta})
 
 
 @lru_cache(maxsize=2048)  # most objects are the template's, and the same in each run
-def _fields(resource: str, text: str, ignored: tuple[str, ...]) -> tuple[str, Fields] | None:
+def _flatten_object(
+    resource: str, text: str, ignored: tuple[str, ...]
+) -> tuple[str, Fields] | None:
     """Flatten the object in the JSON `text` to its key and the fields not matching `ignored`.
 
     Return None if a pattern ignores the whole object.
@@ -127,24 +129,28 @@ def _fields(resource: str, text: str, ignored: tuple[str, ...]) -> tuple[str, Fi
         return None
     left_out, obj = re.compile("|".join(map(translate, paths))), json.loads(text)
     leaves = {path: value for path, value in _leaves((), obj) if not left_out.match(".".join(path))}
-    return key_of(resource, obj), leaves
+    return object_key(resource, obj), leaves
 
 
-def change(resource: str, old: Object | None, new: Object | None, ignored: Sequence[str]) -> Change:
-    """Classify the step from `old` to `new` (None: absent) as a `Change`, such as `CREATED`.
+def classify_change(
+    resource: str, old: Object | None, new: Object | None, ignored: Sequence[str]
+) -> WriteEffect:
+    """Classify the step from `old` to `new` (None: absent) as a `WriteEffect`, such as `CREATED`.
 
     A new timestamp counts as a change, unless its field matches `ignored`.
     """
     patterns = (*_NO_CHANGE, *ignored)
-    before, after = (obj and _fields(resource, _text(obj), patterns) for obj in (old, new))
+    before, after = (
+        obj and _flatten_object(resource, _canonical_json(obj), patterns) for obj in (old, new)
+    )
     if before == after:
-        return Change.NONE
+        return WriteEffect.NONE
     if old is None:
-        return Change.CREATED
+        return WriteEffect.CREATED
     ends = new is None or "deletionTimestamp" in new["metadata"]
     if ends and "deletionTimestamp" not in old["metadata"]:
-        return Change.FINALIZING if old["metadata"].get("finalizers") else Change.DELETED
-    return Change.UPDATED
+        return WriteEffect.FINALIZING if old["metadata"].get("finalizers") else WriteEffect.DELETED
+    return WriteEffect.UPDATED
 
 
 def replaced_keys(old: Object, new: Object) -> list[str]:
@@ -160,7 +166,7 @@ def replaced_keys(old: Object, new: Object) -> list[str]:
     ]
 
 
-def rollout(resource: str, old: Object, new: Object) -> str:
+def rollout_cause(resource: str, old: Object, new: Object) -> str:
     """Return the change for which a workload replaces its pods after this step, or "".
 
     It does so for any change of its template, also for another order of a container's variables.
@@ -197,13 +203,13 @@ def raw_values(objects: Iterable[tuple[str, Object]], state: State, since: int) 
     left out.
     """
     kept = [(resource, obj) for resource, obj in objects if not _is_derived(resource, obj)]
-    generated, found = _generated(kept), []
+    generated, found = _generated_name_placeholders(kept), []
     for resource, obj in kept:
-        key = _without_chance(key_of(resource, obj), generated)
+        key = _mask_random_values(object_key(resource, obj), generated)
         if int(obj["metadata"]["resourceVersion"]) <= since or f"{key} (2)" in state:
             continue
         for raw_path, value in _leaves((), obj):
-            path = tuple(_without_chance(part, generated) for part in raw_path)
+            path = tuple(_mask_random_values(part, generated) for part in raw_path)
             if path in state.get(key, ()) and isinstance(text := json.loads(value), str):
                 if resource == "secrets" and path[0] == "data":
                     text = base64.b64decode(text).decode("latin-1")
@@ -226,7 +232,7 @@ def _is_derived(resource: str, obj: Object) -> bool:
     )
 
 
-def _without_chance(text: str, generated: dict[str, str]) -> str:
+def _mask_random_values(text: str, generated: dict[str, str]) -> str:
     for name, placeholder in generated.items():
         text = text.replace(name, placeholder)
     for placeholder, pattern in _RANDOM.items():
@@ -266,24 +272,28 @@ def differences(clean: Sequence[State], actual: State) -> list[str]:
         if key not in actual:
             found.append(f"{key} is missing")
         else:
-            found += [f"{key}: {each}" for each in changes([s[key] for s in clean], actual[key])]
-    counts = [Counter(map(_resource, state.keys() - stable)) for state in clean]
+            found += [
+                f"{key}: {each}" for each in field_differences([s[key] for s in clean], actual[key])
+            ]
+    counts = [Counter(map(_resource_of_key, state.keys() - stable)) for state in clean]
     others = sorted(actual.keys() - stable)
-    count = Counter(map(_resource, others))
+    count = Counter(map(_resource_of_key, others))
     for resource in sorted(set(count).union(*counts)):
         least, most = min(c[resource] for c in counts), max(c[resource] for c in counts)
         if not most:
-            found += [f"{key} is extra" for key in others if _resource(key) == resource]
+            found += [f"{key} is extra" for key in others if _resource_of_key(key) == resource]
         elif not least <= count[resource] <= most:
             found.append(f"{resource}: {count[resource]} with varying names, expected {most}")
     return found
 
 
-def _resource(key: str) -> str:
+def _resource_of_key(key: str) -> str:
     return key.partition(" ")[0]
 
 
-def changes(clean: Sequence[Fields], actual: Fields, contrast: str = "expected") -> Iterator[str]:
+def field_differences(
+    clean: Sequence[Fields], actual: Fields, contrast: str = "expected"
+) -> Iterator[str]:
     """Yield a line for each field in which the object `actual` differs from fault-free runs."""
     if all(fields == actual for fields in clean):
         return
@@ -297,10 +307,10 @@ def changes(clean: Sequence[Fields], actual: Fields, contrast: str = "expected")
             yield f"{'.'.join(path)} is not set"
         elif len(expected) == 1 and value not in expected:
             other = expected.pop()
-            yield f"{'.'.join(path)} is {_shown(value, other)}, {contrast} {_shown(other, value)}"
+            yield f"{'.'.join(path)} is {_shorten_to_difference(value, other)}, {contrast} {_shorten_to_difference(other, value)}"
 
 
-def _shown(value: str | None, other: str | None) -> str:
+def _shorten_to_difference(value: str | None, other: str | None) -> str:
     """Shorten a long `value` to the part in which it begins to differ from `other`."""
     if value is None:
         return "not set"
@@ -312,10 +322,10 @@ def _shown(value: str | None, other: str | None) -> str:
     return f"{'...' if start else ''}{value[start:end]}{'...' if value[end:] else ''}"
 
 
-def destroyed(
+def deleted_object_keys(
     before: Iterable[tuple[str, Object]],
     after: Iterable[tuple[str, Object]],
-    writes: Sequence[Call],
+    writes: Sequence[ApiCall],
     ignored: Sequence[str] = (),
 ) -> list[str]:
     """Return the keys of objects in `before` that `writes` deleted, even if recreated in `after`.
@@ -326,7 +336,7 @@ def destroyed(
     deletes = {(w.resource, w.namespace, w.name) for w in writes if w.verb.startswith("delete")}
     left_out = [pattern for pattern, *path in map(str.split, ignored) if path == ["*"]]
     return [
-        key_of(resource, obj)
+        object_key(resource, obj)
         for resource, obj in before
         if (meta := obj["metadata"])["uid"] not in alive
         and "deletionTimestamp" not in meta
@@ -335,7 +345,7 @@ def destroyed(
     ]
 
 
-def varying(clean: Sequence[State]) -> list[str]:
+def nondeterministic_fields(clean: Sequence[State]) -> list[str]:
     """Return the objects and fields that vary among fault-free runs, and so are not compared."""
     found = []
     for key, fields in sorted(clean[0].items()):

@@ -20,10 +20,10 @@ from _pytest.runner import runtestprotocol
 from wherry.api.errors import ConfigError
 from wherry.testing.cluster import Cluster
 from wherry.testing.faults.fault import Fault
-from wherry.testing.faults.plan import replay_line
-from wherry.testing.faults.runs import CLEAN_RUNS, EMPTY, Run, Series, Settings
+from wherry.testing.faults.plan import replay_command
+from wherry.testing.faults.runs import CLEAN_RUNS, EMPTY, SweepRun, SweepSeries, SweepSettings
 from wherry.testing.plugin import report_folder
-from wherry.testing.report import save
+from wherry.testing.report import save_report
 
 _FIXTURE: Final = "wherry_cluster"
 _SUMMARY: Final = "wherry_sweep"
@@ -31,21 +31,21 @@ _EMPTY: Final = "wherry_sweep_empty"
 
 
 @dataclass(slots=True)
-class _Test:
+class _SweptTest:
     """The test that is being swept; `rehearsing` is false during the run that pytest reports."""
 
-    series: Series
-    run: Run = field(default_factory=Run)
+    series: SweepSeries
+    run: SweepRun = field(default_factory=SweepRun)
     cluster: Cluster | None = None
     rehearsing: bool = True
 
 
-class Sweep:
+class SweepPlugin:
     """The pytest plugin that runs each test once for every fault, and reports the verdict."""
 
     def __init__(self, config: pytest.Config) -> None:
         try:
-            self._settings = Settings.parse(
+            self._settings = SweepSettings.parse(
                 config.option.wherry_sweep_only,
                 config.option.wherry_fault,
                 config.getini("wherry_sweep_settle"),
@@ -54,7 +54,7 @@ class Sweep:
             )
         except ConfigError as error:
             raise pytest.UsageError(str(error)) from error
-        self._test: _Test | None = None
+        self._test: _SweptTest | None = None
         self._summaries: list[str] = []
         self._has_tested = False
 
@@ -63,37 +63,39 @@ class Sweep:
         """Run a `wherry_cluster` test unreported, with and without faults, before its real run."""
         if _FIXTURE not in getattr(item, "fixturenames", ()):
             return (yield)
-        self._test = test = _Test(Series(self._settings))
+        self._test = test = _SweptTest(SweepSeries(self._settings))
         try:
-            self._rehearse_all(item, test)
+            self._run_all_unreported(item, test)
             replay = None if test.series.obstacle else self._settings.replay
-            test.rehearsing, test.run, test.cluster = False, Run(replay), None
+            test.rehearsing, test.run, test.cluster = False, SweepRun(replay), None
             return (yield)
         except KeyboardInterrupt:
-            self._summaries.append(f"{item.nodeid}: {test.series.so_far(_replayer(item))}")
+            self._summaries.append(
+                f"{item.nodeid}: {test.series.format_failures_so_far(_replay_command_builder(item))}"
+            )
             raise
         finally:
             self._test = None
 
-    def _rehearse_all(self, item: pytest.Item, test: _Test) -> None:
+    def _run_all_unreported(self, item: pytest.Item, test: _SweptTest) -> None:
         for _ in range(CLEAN_RUNS):
             if not test.series.obstacle:
-                _rehearse(item, test, None)
+                _run_unreported(item, test, None)
         faults = [] if self._settings.replay else test.series.faults()
         terminal = item.config.pluginmanager.get_plugin("terminalreporter")
 
-        def progress(line: str) -> None:
+        def print_progress(line: str) -> None:
             if line and terminal is not None and item.config.option.verbose > 0:
                 terminal.write_line(line)
                 terminal.flush()
 
         for number, fault in enumerate(faults, 1):
-            progress(f"{item.name} [{number}/{len(faults)}] {fault}")
-            _rehearse(item, test, fault)
-            progress(test.series.failed_line(test.run))
+            print_progress(f"{item.name} [{number}/{len(faults)}] {fault}")
+            _run_unreported(item, test, fault)
+            print_progress(test.series.failed_line(test.run))
         while test.series.needs_clean_run:
-            progress(f"{item.name}: a run without a fault, to confirm the failure")
-            _rehearse(item, test, None)
+            print_progress(f"{item.name}: a run without a fault, to confirm the failure")
+            _run_unreported(item, test, None)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, Any]:
@@ -103,7 +105,7 @@ class Sweep:
         # Of fixtures that override each other, the innermost has the cluster itself.
         if fixturedef.argname == _FIXTURE and test is not None and test.cluster is None:
             test.cluster = cluster
-            test.series.arm(cluster, test.run)
+            test.series.start_run(cluster, test.run)
         return cluster
 
     @pytest.hookimpl(wrapper=True, trylast=True)
@@ -118,12 +120,12 @@ class Sweep:
         if test.cluster is None:
             pytest.fail(f"the sweep needs a new {_FIXTURE} for each run: give it no wider scope")
         if not test.series.obstacle:
-            test.series.finish(test.cluster, test.run)
+            test.series.finish_run(test.cluster, test.run)
         if test.rehearsing:
             return
         if not test.series.obstacle:
             test.series.add(test.run)
-        verdict = test.series.verdict(_replayer(item))
+        verdict = test.series.verdict(_replay_command_builder(item))
         item.user_properties.append((_SUMMARY, verdict.summary))
         if verdict.is_empty:
             item.user_properties.append((_EMPTY, True))
@@ -147,10 +149,15 @@ class Sweep:
             crash = getattr(report.longrepr, "reprcrash", None)
             run.failure = crash.message if crash else report.longreprtext
         is_open = test.cluster is not None and not test.cluster.closed
-        if test.cluster and is_open and not report.skipped and (lines := test.series.wrong(run)):
-            test.series.note_refusal(test.cluster, run)
+        if (
+            test.cluster
+            and is_open
+            and not report.skipped
+            and (lines := test.series.list_problems(run))
+        ):
+            test.series.record_unretried_request(test.cluster, run)
             heading = "\n".join([str(run.fault or "no fault"), *lines, report.longreprtext])
-            run.report = str(save(test.cluster, heading, report_folder(item.config)))
+            run.report = str(save_report(test.cluster, heading, report_folder(item.config)))
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -177,14 +184,14 @@ class Sweep:
             terminalreporter.write_line(line)
 
 
-def _replayer(item: pytest.Item) -> Callable[[Fault], str]:
+def _replay_command_builder(item: pytest.Item) -> Callable[[Fault], str]:
     file = os.path.relpath(item.path, item.config.invocation_params.dir)
-    return partial(replay_line, f"{file}::{item.nodeid.partition('::')[2]}")
+    return partial(replay_command, f"{file}::{item.nodeid.partition('::')[2]}")
 
 
-def _rehearse(item: pytest.Item, test: _Test, fault: Fault | None) -> None:
+def _run_unreported(item: pytest.Item, test: _SweptTest, fault: Fault | None) -> None:
     """Run the test once with `fault`, unreported, and tear down only its own fixtures."""
-    test.run, test.cluster = Run(fault), None
+    test.run, test.cluster = SweepRun(fault), None
     properties = list(item.user_properties)
     runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type]
     item.user_properties[:] = properties

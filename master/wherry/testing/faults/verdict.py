@@ -11,38 +11,43 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from wherry.testing.faults.fault import AT_WATCHES, Change, Effect
-from wherry.testing.faults.links import broken_links
-from wherry.testing.faults.plan import Outcome, created, owners, rebuilt
-from wherry.testing.faults.state import Fields, changes, differences, key_of
+from wherry.testing.faults.fault import AT_WATCHES, Effect, WriteEffect
+from wherry.testing.faults.links import find_shared_value_mismatches
+from wherry.testing.faults.plan import (
+    RunOutcome,
+    created_objects,
+    custom_object_writes,
+    rebuild_targets,
+)
+from wherry.testing.faults.state import Fields, differences, field_differences, object_key
 
-_DELETIONS: Final = (Change.DELETED, Change.FINALIZING)
+_DELETIONS: Final = (WriteEffect.DELETED, WriteEffect.FINALIZING)
 _OLD_DATA: Final = (*AT_WATCHES, Effect.STALE_READ)
 _KEPT: Final = ("persistentvolumeclaims", "persistentvolumes", "secrets", "namespaces")
 """Many operators keep these on purpose when their custom object is deleted."""
 
 
-def complaints(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]:
+def find_regressions(clean: Sequence[RunOutcome], run: RunOutcome, effect: Effect) -> list[str]:
     """Return a line for each way in which a run with a fault ended worse than the clean runs."""
     lines = [*run.harms, *(f"the operator deleted {key}" for key in run.destroyed)]
     if not run.rests and all(each.rests for each in clean):
-        lines.append(restlessness(run))
+        lines.append(never_idle_message(run))
     if effect is Effect.REBUILD:
-        return [*lines, *_rebuilt_differently(clean, run)]
+        return [*lines, *_recreation_differences(clean, run)]
     if effect is Effect.TEARDOWN:
-        left = _left_behind(run)
+        left = _leaked_objects(run)
         return lines + [line for resource, line in left if resource not in _KEPT]
     return [
         *lines,
         *differences([each.state for each in clean], run.state),
-        *broken_links([each.values for each in clean], run.values),
+        *find_shared_value_mismatches([each.values for each in clean], run.values),
         *_deleted_too_often(clean, run, effect),
         *(() if effect in _OLD_DATA else _rolled_too_often(clean, run)),
-        *(() if effect is Effect.LATE_GC else _replaced(clean, run)),
+        *(() if effect is Effect.LATE_GC else _overwritten_secret_values(clean, run)),
     ]
 
 
-def restlessness(run: Outcome) -> str:
+def never_idle_message(run: RunOutcome) -> str:
     """Return the message for a run whose operator kept writing, or kept failing to run."""
     why = (
         f"it keeps writing: {', '.join(run.busy)}"
@@ -52,19 +57,23 @@ def restlessness(run: Outcome) -> str:
     return f"the operator does not become idle: {why}"
 
 
-def remarks(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]:
+def find_warnings(clean: Sequence[RunOutcome], run: RunOutcome, effect: Effect) -> list[str]:
     """Return notes that do not fail a run with a fault: possible bugs, or maybe by design."""
     if effect is Effect.REBUILD:
-        return [f"{key} was not created again" for key in _rebuilt(clean) if key not in run.state]
+        return [
+            f"{key} was not created again"
+            for key in _rebuild_target_keys(clean)
+            if key not in run.state
+        ]
     if effect is Effect.TEARDOWN:
-        stuck = [f"{key} is still there" for key in owners(run) if key in run.state]
-        return stuck + [line for _, line in _left_behind(run)]
+        stuck = [f"{key} is still there" for key in custom_object_writes(run) if key in run.state]
+        return stuck + [line for _, line in _leaked_objects(run)]
     # With old data, a correct operator may write an old template again.
     rollouts = [*_rolled_too_often(clean, run)] if effect in _OLD_DATA else []
     if effect is Effect.STALE_READ:
         return rollouts
     counts = [
-        Counter(call.whole for call in each.writes if call.change == Change.CREATED)
+        Counter(call.base_resource for call in each.writes if call.change == WriteEffect.CREATED)
         for each in (run, *clean)
     ]
     return rollouts + [
@@ -74,7 +83,9 @@ def remarks(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]
     ]
 
 
-def _deleted_too_often(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> Iterator[str]:
+def _deleted_too_often(
+    clean: Sequence[RunOutcome], run: RunOutcome, effect: Effect
+) -> Iterator[str]:
     """Yield the objects that a run deleted more often than the clean runs did.
 
     Objects that the clean runs keep always count; those that they delete too count only if the
@@ -94,10 +105,10 @@ def _deleted_too_often(clean: Sequence[Outcome], run: Outcome, effect: Effect) -
         kept = all(key in each.state for each in clean)
         passing = effect not in _OLD_DATA and all(each[key] for each in counts[1:])
         if count > most and (passing or kept) and key not in run.destroyed:
-            yield f"the operator deleted {key} {_times(count)}, and without a fault {_times(most)}"
+            yield f"the operator deleted {key} {_format_times(count)}, and without a fault {_format_times(most)}"
 
 
-def _rolled_too_often(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
+def _rolled_too_often(clean: Sequence[RunOutcome], run: RunOutcome) -> Iterator[str]:
     """Yield the workloads whose pods a run replaced more often than the clean runs did."""
     counts = [Counter(call.key for call in each.writes if call.rolls) for each in (run, *clean)]
     for key, count in counts[0].items():
@@ -107,16 +118,16 @@ def _rolled_too_often(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
                 for runs in ([run], clean)
             )
             yield (
-                f"the operator replaced the pods of {key} {_times(count)} by changing "
-                f"{', '.join(sorted(own - usual or own))}, and without a fault {_times(most)}"
+                f"the operator replaced the pods of {key} {_format_times(count)} by changing "
+                f"{', '.join(sorted(own - usual or own))}, and without a fault {_format_times(most)}"
             )
 
 
-def _times(count: int) -> str:
+def _format_times(count: int) -> str:
     return {0: "never", 1: "once", 2: "twice"}.get(count, f"{count} times")
 
 
-def _replaced(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
+def _overwritten_secret_values(clean: Sequence[RunOutcome], run: RunOutcome) -> Iterator[str]:
     """Yield a line for each random Secret value that `run` overwrote but no fault-free run did."""
     places = [
         {f"{call.key}: data.{name}" for call in each.writes for name in call.replaced.split()}
@@ -128,24 +139,26 @@ def _replaced(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
             yield f"the operator replaced {place}, which it never does without a fault"
 
 
-def _rebuilt(clean: Sequence[Outcome]) -> list[str]:
+def _rebuild_target_keys(clean: Sequence[RunOutcome]) -> list[str]:
     keys = (
-        key_of(resource, {"metadata": {"namespace": namespace, "name": name}})
-        for resource, namespace, name in rebuilt(clean[0])
+        object_key(resource, {"metadata": {"namespace": namespace, "name": name}})
+        for resource, namespace, name in rebuild_targets(clean[0])
     )
     return [key for key in keys if all(key in each.state for each in clean)]
 
 
-def _rebuilt_differently(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
+def _recreation_differences(clean: Sequence[RunOutcome], run: RunOutcome) -> Iterator[str]:
     """Yield the fields in which a recreated object differs from the old one: a missed update."""
-    for key in _rebuilt(clean):
+    for key in _rebuild_target_keys(clean):
         if key in run.state:
-            old = [_changeable(each.state[key]) for each in clean]
-            for line in changes(old, _changeable(run.state[key]), "but the old object had"):
+            old = [_mutable_fields(each.state[key]) for each in clean]
+            for line in field_differences(
+                old, _mutable_fields(run.state[key]), "but the old object had"
+            ):
                 yield f"{key}, created again: {line}"
 
 
-def _changeable(fields: Fields) -> Fields:
+def _mutable_fields(fields: Fields) -> Fields:
     """Drop `spec.volumeClaimTemplates`, which is immutable, and timestamps from an object's fields.
 
     A timestamp, such as that of a rollout restart, rightly differs in a recreated object.
@@ -157,23 +170,23 @@ def _changeable(fields: Fields) -> Fields:
     }
 
 
-def _left_behind(run: Outcome) -> Iterator[tuple[str, str]]:
+def _leaked_objects(run: RunOutcome) -> Iterator[tuple[str, str]]:
     """Yield (resource, message) for each object that outlived the custom object it was made for.
 
     An object belongs to a deleted custom object if it has that object's name in its name or labels.
 
     What the operator has created only after the deletion, such as a last backup, is meant to stay.
     """
-    for owner, last in owners(run).items():
+    for owner, last in custom_object_writes(run).items():
         if owner in run.state:
             continue
         end = len(run.calls)
         if last.verb == "delete":
             end = max(index for index, call in enumerate(run.calls) if call == last)
-        earlier = {call.key for call in run.calls[:end] if call.change == Change.CREATED}
+        earlier = {call.key for call in run.calls[:end] if call.change == WriteEffect.CREATED}
         word = re.compile(rf"(?<![a-z0-9]){re.escape(last.name)}(?![a-z0-9])")
-        for key, call in created(run).items():
+        for key, call in created_objects(run).items():
             labels = [v for path, v in run.state[key].items() if path[:2] == ("metadata", "labels")]
             is_named = word.search(call.name) or f'"{last.name}"' in labels
             if key in earlier and is_named:
-                yield call.whole, f"{key} is left after the deletion of {owner}"
+                yield call.base_resource, f"{key} is left after the deletion of {owner}"

@@ -10,13 +10,13 @@ import orjson
 from wherry.api.errors import ExpiredError
 from wherry.api.exchange import EventType, WatchEvent
 from wherry.api.kinds import Kind
-from wherry.apiserver.verbs import Page
+from wherry.apiserver.verbs import ListPage
 
 Batches = AsyncIterator[Sequence[WatchEvent]]
 TOO_OLD: Final = "The resourceVersion for the provided watch is too old."
 
 
-class Watch:
+class FaultyWatch:
     """One open watch. While it is held, its events wait in the watch cache's queue."""
 
     def __init__(self, user: str, resource: str) -> None:
@@ -26,7 +26,7 @@ class Watch:
         self._waiting: asyncio.Timeout | None = None
         self.ended = self._expired = False
 
-    def hold(self, *, held: bool) -> None:
+    def set_held(self, *, held: bool) -> None:
         """Pause the delivery of this watch's events if `held`; otherwise resume it."""
         if held:
             self._flowing.clear()
@@ -49,14 +49,14 @@ class Watch:
         """
         async with aclosing(cast("Any", source)):
             while not self.ended:
-                batch = await self._next(source)
+                batch = await self._next_batch(source)
                 if batch is None or self.ended:
                     break
                 yield batch
         if self._expired:
             raise ExpiredError(TOO_OLD)
 
-    async def _next(self, source: Batches) -> Sequence[WatchEvent] | None:
+    async def _next_batch(self, source: Batches) -> Sequence[WatchEvent] | None:
         try:
             async with asyncio.timeout(None) as self._waiting:
                 batch = await anext(source, None)
@@ -68,8 +68,8 @@ class Watch:
         return batch
 
 
-def initial_events(kind: Kind, page: Page, *, mark_end: bool) -> list[WatchEvent]:
-    """Convert a list `page` into the initial ADDED events of a watch, like `watch_state`.
+def initial_events(kind: Kind, page: ListPage, *, mark_end: bool) -> list[WatchEvent]:
+    """Convert a list `page` into the initial ADDED events of a watch, like `watch_with_initial_events`.
 
     With `mark_end`, a BOOKMARK with the annotation `k8s.io/initial-events-end` follows.
     """

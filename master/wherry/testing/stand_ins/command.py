@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final
 
-from wherry.testing.stand_ins.session import V4, Session, Stream, copy_in, copy_out
+from wherry.testing.stand_ins.session import V4, Stream, StreamSession, copy_in, copy_out
 
 _POLL_S: Final = 0.005
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class ExecCommand:
     """One exec request into a hollow pod, served by a local program.
 
     `wanted` names the streams that the client asked for; `resize` among them means a terminal.
@@ -29,14 +29,14 @@ class Command:
     wanted: Collection[str]
     directory: Path
 
-    async def serve(self, session: Session) -> None:
+    async def serve(self, session: StreamSession) -> None:
         """Run the program on the session's streams, and send the client its exit status."""
         streams: dict[str, Stream] = {}
         while len(streams) < len(self.wanted) and (stream := await session.opened.get()):
             if stream.kind in self.wanted:
                 streams[stream.kind] = stream
         try:
-            status = _status(await self._run(streams))
+            status = _exit_status(await self._run(streams))
         except (OSError, ValueError) as error:
             status = {"status": "Failure", "message": f"cannot run the stand-in: {error}"}
         said = json.dumps({"metadata": {}, **status})
@@ -46,7 +46,7 @@ class Command:
             await stream.close()
 
     async def _run(self, streams: Mapping[str, Stream]) -> int:
-        def pipe(name: str) -> int:
+        def pipe_or_devnull(name: str) -> int:
             return subprocess.PIPE if name in streams else subprocess.DEVNULL
 
         # asyncio's own subprocesses need a thread before Python 3.12, and a cluster must have none.
@@ -55,31 +55,33 @@ class Command:
                 self.argv,
                 env=self.env,
                 cwd=self.cwd,
-                stdin=pipe("stdin"),
-                stdout=pipe("stdout"),
-                stderr=subprocess.STDOUT if "resize" in streams else pipe("stderr"),
+                stdin=pipe_or_devnull("stdin"),
+                stdout=pipe_or_devnull("stdout"),
+                stderr=subprocess.STDOUT if "resize" in streams else pipe_or_devnull("stderr"),
                 start_new_session=True,
             )
             pid_file = self.directory / f"exec-{process.pid}.pid"  # see `kill_groups`
-            stack.callback(_end, process, pid_file)
+            stack.callback(_kill_process_group, process, pid_file)
             pid_file.write_text(str(process.pid))
             async with asyncio.TaskGroup() as tasks:
                 typing = None
                 if process.stdin is not None:
-                    writer = await _writer(process.stdin, stack)
+                    writer = await _open_pipe_writer(process.stdin, stack)
                     typing = tasks.create_task(copy_in(streams["stdin"], writer))
                 for name, output in (("stdout", process.stdout), ("stderr", process.stderr)):
                     if output is not None:
-                        tasks.create_task(copy_out(await _reader(output, stack), streams[name]))
+                        tasks.create_task(
+                            copy_out(await _open_pipe_reader(output, stack), streams[name])
+                        )
                 while (code := process.poll()) is None:  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
-                _end(process, pid_file)  # its children would keep the pipes open
+                _kill_process_group(process, pid_file)  # its children would keep the pipes open
                 if typing is not None:
                     typing.cancel()
         return code if code >= 0 else 128 - code
 
 
-def _end(process: subprocess.Popen[bytes], pid_file: Path) -> None:
+def _kill_process_group(process: subprocess.Popen[bytes], pid_file: Path) -> None:
     if process.returncode is None or pid_file.exists():
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
@@ -87,7 +89,7 @@ def _end(process: subprocess.Popen[bytes], pid_file: Path) -> None:
         pid_file.unlink(missing_ok=True)
 
 
-async def _reader(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamReader:
+async def _open_pipe_reader(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamReader:
     reader = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(reader)
     transport, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, pipe)
@@ -95,7 +97,7 @@ async def _reader(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamReader:
     return reader
 
 
-async def _writer(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamWriter:
+async def _open_pipe_writer(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamWriter:
     loop, protocol = (
         asyncio.get_running_loop(),
         asyncio.StreamReaderProtocol(asyncio.StreamReader()),
@@ -105,7 +107,7 @@ async def _writer(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamWriter:
     return asyncio.StreamWriter(transport, protocol, None, loop)
 
 
-def _status(code: int) -> dict[str, Any]:
+def _exit_status(code: int) -> dict[str, Any]:
     if code == 0:
         return {"status": "Success"}
     return {

@@ -11,16 +11,16 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.hollow_fleet import HollowFleet
-from wherry.agent.runtime.hollow.rules import Match
-from wherry.agent.server.routes import Asked
+from wherry.agent.runtime.hollow.rules import ContainerMatch
+from wherry.agent.server.routes import ParsedRequest
 from wherry.agent.server.streaming import dial
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.errors import BadRequestError, NotImplementedStatusError, StatusError
 from wherry.http.message import Handler, Reply, Request, Response, Upgrade, status_response
 from wherry.testing.credentials import LOOPBACK
-from wherry.testing.stand_ins.command import Command
+from wherry.testing.stand_ins.command import ExecCommand
 from wherry.testing.stand_ins.ports import forward
-from wherry.testing.stand_ins.session import V4, Session
+from wherry.testing.stand_ins.session import V4, StreamSession
 from wherry.testing.stand_ins.spdy import SpdySession
 from wherry.testing.stand_ins.websocket import WebSocketSession
 
@@ -33,14 +33,14 @@ _FLAGS: Final = {"stdin": "input", "stdout": "output", "stderr": "error", "resiz
 class StandIn:
     """A rule of `Cluster.stand_in`: which pods, their ports and program, and the test's environment."""
 
-    match: Match
+    match: ContainerMatch
     ports: dict[int, int]
     argv: list[str]
     env: dict[str, str]
     cwd: str
 
 
-class StandIns:
+class StandInHandler:
     """An HTTP handler that answers exec and port-forward for hollow pods with the test's stand-ins.
 
     `given` may grow later; `directory` returns the cluster's directory, which differs in each fork.
@@ -63,47 +63,51 @@ class StandIns:
         reply = await self._inner(request)
         if not (isinstance(reply, Response) and reply.status == 501):
             return reply
-        asked = Asked(request)
+        asked = ParsedRequest(request)
         try:
             match asked.parts:
-                case ["exec", namespace, name, *_, container] if pod := self._pod(namespace, name):
+                case ["exec", namespace, name, *_, container] if pod := self._find_pod(
+                    namespace, name
+                ):
                     return self._exec(asked, pod, container)
-                case ["portForward", namespace, name, *_] if pod := self._pod(namespace, name):
+                case ["portForward", namespace, name, *_] if pod := self._find_pod(namespace, name):
                     return self._port_forward(asked, pod)
-                case ["dial", namespace, name] if pod := self._pod(namespace, name):
-                    if local := self._ports(pod).get(int(asked.text("port"))):
+                case ["dial", namespace, name] if pod := self._find_pod(namespace, name):
+                    if local := self._forwarded_ports(pod).get(int(asked.query_value("port"))):
                         return Upgrade(await dial(LOOPBACK, local))
         except StatusError as error:
             return status_response(error)
         return reply
 
-    def _pod(self, namespace: str, name: str) -> Pod | None:
-        workers = (agent.find(namespace, name) for agent in self._fleet.agents.values())
+    def _find_pod(self, namespace: str, name: str) -> Pod | None:
+        workers = (agent.find_worker(namespace, name) for agent in self._fleet.agents.values())
         return next((worker.pod for worker in workers if worker and worker.pod), None)
 
-    def _matching(self, pod: Pod, containers: Sequence[Container]) -> list[StandIn]:
+    def _matching_stand_ins(self, pod: Pod, containers: Sequence[Container]) -> list[StandIn]:
         return [each for each in self._given if any(each.match.matches(pod, c) for c in containers)]
 
-    def _ports(self, pod: Pod) -> dict[int, int]:
-        matching = self._matching(pod, (*pod.spec.containers, *pod.spec.sidecars))
+    def _forwarded_ports(self, pod: Pod) -> dict[int, int]:
+        matching = self._matching_stand_ins(pod, (*pod.spec.containers, *pod.spec.sidecars))
         return {port: local for each in matching for port, local in each.ports.items()}
 
-    def _port_forward(self, asked: Asked, pod: Pod) -> Reply:
-        if not (ports := self._ports(pod)):
-            raise _none(pod, "ports={PORT: LOCAL_PORT}")
-        named = [int(text) for text in asked.text("port").split(",") if text]
+    def _port_forward(self, asked: ParsedRequest, pod: Pod) -> Reply:
+        if not (ports := self._forwarded_ports(pod)):
+            raise _no_stand_in_error(pod, "ports={PORT: LOCAL_PORT}")
+        named = [int(text) for text in asked.query_value("port").split(",") if text]
         if _is_websocket(asked) and not (named and all(0 < port < 65536 for port in named)):
             raise BadRequestError('query parameter "ports" must name ports from 1 to 65535')
         return _upgrade(asked, partial(forward, ports), (_FORWARD,), named)
 
-    def _exec(self, asked: Asked, pod: Pod, name: str) -> Reply:
+    def _exec(self, asked: ParsedRequest, pod: Pod, name: str) -> Reply:
         container = pod.container(name)
         found = [
-            each for each in self._matching(pod, [container] if container else []) if each.argv
+            each
+            for each in self._matching_stand_ins(pod, [container] if container else [])
+            if each.argv
         ]
         if not found:
-            raise _none(pod, "exec=[PROGRAM]")
-        wanted = {"error", *(stream for stream, flag in _FLAGS.items() if asked.flag(flag))}
+            raise _no_stand_in_error(pod, "exec=[PROGRAM]")
+        wanted = {"error", *(stream for stream, flag in _FLAGS.items() if asked.query_flag(flag))}
         if "resize" in wanted:
             wanted.discard("stderr")
         stand_in, directory = found[-1], self._directory()
@@ -113,29 +117,31 @@ class StandIns:
             "POD_NAME": pod.metadata.name,
             "CONTAINER_NAME": name,
         }
-        argv = [*stand_in.argv, *asked.texts("command")]
-        return _upgrade(asked, Command(argv, env, stand_in.cwd, wanted, directory).serve, (V4,), ())
+        argv = [*stand_in.argv, *asked.query_values("command")]
+        return _upgrade(
+            asked, ExecCommand(argv, env, stand_in.cwd, wanted, directory).serve, (V4,), ()
+        )
 
 
 def _upgrade(
-    asked: Asked,
-    serve: Callable[[Session], Awaitable[None]],
+    asked: ParsedRequest,
+    serve: Callable[[StreamSession], Awaitable[None]],
     over_spdy: Sequence[str],
     ports: Sequence[int],
 ) -> Upgrade:
     if _is_websocket(asked):
-        protocol = _agree(asked, "sec-websocket-protocol", _CHANNELS)
+        protocol = _negotiate_subprotocol(asked, "sec-websocket-protocol", _CHANNELS)
         key = asked.headers.get("sec-websocket-key", "")
         return Upgrade(lambda to: WebSocketSession(to, protocol, key, ports).run(serve))
-    protocol = _agree(asked, "x-stream-protocol-version", over_spdy)
+    protocol = _negotiate_subprotocol(asked, "x-stream-protocol-version", over_spdy)
     return Upgrade(lambda to: SpdySession(to, protocol).run(serve))
 
 
-def _is_websocket(asked: Asked) -> bool:
+def _is_websocket(asked: ParsedRequest) -> bool:
     return asked.headers.get("upgrade", "").lower() == "websocket"
 
 
-def _agree(asked: Asked, header: str, spoken: Iterable[str]) -> str:
+def _negotiate_subprotocol(asked: ParsedRequest, header: str, spoken: Iterable[str]) -> str:
     """Return the first subprotocol in `spoken` that the request's `header` offers.
 
     Return "" if the client offers none; raise BadRequestError if it offers only others.
@@ -148,6 +154,6 @@ def _agree(asked: Asked, header: str, spoken: Iterable[str]) -> str:
     return agreed
 
 
-def _none(pod: Pod, what: str) -> StatusError:
+def _no_stand_in_error(pod: Pod, what: str) -> StatusError:
     remedy = f"stand_in({{'name': {pod.metadata.name!r}}}, {what}) answers for this one"
     return NotImplementedStatusError(f"hollow pods have no processes; {remedy}")

@@ -6,10 +6,10 @@ from contextlib import closing, suppress
 
 from wherry.api.dialing import dial_failure
 from wherry.testing.credentials import LOOPBACK
-from wherry.testing.stand_ins.session import Session, Stream, copy_in, copy_out
+from wherry.testing.stand_ins.session import Stream, StreamSession, copy_in, copy_out
 
 
-async def forward(ports: Mapping[int, int], session: Session) -> None:
+async def forward(ports: Mapping[int, int], session: StreamSession) -> None:
     """Relay each connection of a port-forward `session` to a server on loopback.
 
     `ports` maps the pod's ports to local ones.
@@ -22,11 +22,11 @@ async def forward(ports: Mapping[int, int], session: Session) -> None:
                 halves[stream.connection] = stream
             else:
                 data, error = (stream, other) if stream.kind == "data" else (other, stream)
-                tasks.create_task(_serve(data, error, ports.get(data.port)))
+                tasks.create_task(_serve_connection(data, error, ports.get(data.port)))
 
 
-async def _serve(data: Stream, error: Stream, local: int | None) -> None:
-    failure = "no stand-in has this port" if local is None else await _join(data, local)
+async def _serve_connection(data: Stream, error: Stream, local: int | None) -> None:
+    failure = "no stand-in has this port" if local is None else await _relay_to_port(data, local)
     with suppress(ConnectionError):
         await data.close()
         if failure:
@@ -34,7 +34,7 @@ async def _serve(data: Stream, error: Stream, local: int | None) -> None:
         await error.close()
 
 
-async def _join(data: Stream, port: int) -> str:
+async def _relay_to_port(data: Stream, port: int) -> str:
     """Relay a port-forward's `data` stream to `port` on loopback until that server closes.
 
     Return the error message if the connection failed, and otherwise "".

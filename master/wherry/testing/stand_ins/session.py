@@ -53,7 +53,7 @@ class Stream:
         await self.finish()
 
 
-class Session(ABC):
+class StreamSession(ABC):
     """The server's side of an exec or port-forward connection; subclasses speak SPDY or WebSocket.
 
     Attributes:
@@ -66,30 +66,30 @@ class Session(ABC):
         self.opened: asyncio.Queue[Stream | None] = asyncio.Queue()
         self._tunnel = tunnel
 
-    async def run(self, serve: Callable[["Session"], Awaitable[None]]) -> None:
+    async def run(self, serve: Callable[["StreamSession"], Awaitable[None]]) -> None:
         """Run `serve` until it returns or the client goes away."""
 
-        async def served() -> None:
+        async def serve_then_close() -> None:
             with suppress(ConnectionError):
                 await serve(self)
-                await self._goodbye()
+                await self._send_close()
                 # Closing with unread input would reset the connection, and lose the last output.
                 await asyncio.sleep(_GOODBYE_S)
 
-        async def received() -> None:
+        async def receive_frames() -> None:
             with suppress(ConnectionError):
                 await self._receive()
 
         with suppress(ConnectionError):
-            await self._greet()
+            await self._send_handshake()
         async with asyncio.TaskGroup() as tasks:
-            both = (tasks.create_task(served()), tasks.create_task(received()))
+            both = (tasks.create_task(serve_then_close()), tasks.create_task(receive_frames()))
             await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
             for task in both:
                 task.cancel()
 
     @abstractmethod
-    async def _greet(self) -> None:
+    async def _send_handshake(self) -> None:
         """Send the 101 response, and whatever else must precede the first stream."""
 
     @abstractmethod
@@ -97,7 +97,7 @@ class Session(ABC):
         """Deliver the client's frames to their streams, until the connection ends."""
 
     @abstractmethod
-    async def _goodbye(self) -> None:
+    async def _send_close(self) -> None:
         """Tell the client that the session is over."""
 
 

@@ -8,10 +8,10 @@ from functools import partial
 from wherry.http import Tunnel
 from wherry.http.message import render_head
 from wherry.http.spdy import FIN, PING, RST_STREAM, SYN_STREAM, Codec, Frame
-from wherry.testing.stand_ins.session import Session, Stream
+from wherry.testing.stand_ins.session import Stream, StreamSession
 
 
-class SpdySession(Session):
+class SpdySession(StreamSession):
     """The server's side of a SPDY connection for exec or port-forward."""
 
     def __init__(self, tunnel: Tunnel, protocol: str) -> None:
@@ -19,7 +19,7 @@ class SpdySession(Session):
         self._streams: dict[int, Stream] = {}
         self._codec = Codec()
 
-    async def _greet(self) -> None:
+    async def _send_handshake(self) -> None:
         headers = [("Connection", "Upgrade"), ("Upgrade", "SPDY/3.1")]
         headers.append(("X-Stream-Protocol-Version", self.protocol))
         await self._tunnel.write(render_head(101, "", headers))
@@ -27,12 +27,12 @@ class SpdySession(Session):
     async def _receive(self) -> None:
         with suppress(zlib.error, struct.error, ValueError):  # no SPDY: the connection ends
             while data := await self._tunnel.read():
-                for frame in self._codec.frames(data):
-                    await self._take(frame)
+                for frame in self._codec.parse_frames(data):
+                    await self._handle_frame(frame)
 
-    async def _take(self, frame: Frame) -> None:
+    async def _handle_frame(self, frame: Frame) -> None:
         if frame.word == SYN_STREAM:
-            await self._accept(frame.stream, self._codec.headers(frame))
+            await self._accept_stream(frame.stream, self._codec.decode_headers(frame))
         elif frame.word == PING:
             await self._send(frame)
         elif frame.word == RST_STREAM:
@@ -44,15 +44,15 @@ class SpdySession(Session):
             if frame.flags & FIN:
                 await stream.deliver(b"")
 
-    async def _accept(self, number: int, headers: dict[str, str]) -> None:
+    async def _accept_stream(self, number: int, headers: dict[str, str]) -> None:
         stream = self._streams[number] = Stream(
             headers.get("streamtype", ""),
             partial(self._write, number),
-            partial(self._finish, number),
+            partial(self._close_stream, number),
             int(headers.get("port", 0)),
             headers.get("requestid", ""),
         )
-        await self._send(self._codec.accept(number))
+        await self._send(self._codec.accept_stream_frame(number))
         self.opened.put_nowait(stream)
 
     async def _write(self, number: int, data: bytes) -> None:
@@ -60,11 +60,11 @@ class SpdySession(Session):
             raise ConnectionResetError("the client has reset the stream")
         await self._send(Frame(number, data))
 
-    async def _finish(self, number: int) -> None:
+    async def _close_stream(self, number: int) -> None:
         if self._streams.pop(number, None):
             await self._send(Frame(number, b"", FIN))
 
-    async def _goodbye(self) -> None:
+    async def _send_close(self) -> None:
         """Send nothing: the client closes the connection when its streams have finished."""
 
     async def _send(self, frame: Frame) -> None:

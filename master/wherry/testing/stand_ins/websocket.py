@@ -17,12 +17,12 @@ from wsproto.utilities import generate_accept_token
 
 from wherry.http import Tunnel
 from wherry.http.message import render_head
-from wherry.testing.stand_ins.session import Session, Stream
+from wherry.testing.stand_ins.session import Stream, StreamSession
 
 _OF_EXEC: Final = ("stdin", "stdout", "stderr", "error", "resize")
 
 
-class WebSocketSession(Session):
+class WebSocketSession(StreamSession):
     """The server's side of a WebSocket for port-forward, or without `ports` for exec."""
 
     def __init__(self, tunnel: Tunnel, protocol: str, key: str, ports: Sequence[int]) -> None:
@@ -31,11 +31,11 @@ class WebSocketSession(Session):
         self._frames = Connection(SERVER)
         forwarded = [(kind, port) for port in ports for kind in ("data", "error")]
         self._streams = [
-            Stream(kind, partial(self._write, number), _nothing, port, str(number // 2))
+            Stream(kind, partial(self._write, number), _ignore_close, port, str(number // 2))
             for number, (kind, port) in enumerate(forwarded or [(kind, 0) for kind in _OF_EXEC])
         ]
 
-    async def _greet(self) -> None:
+    async def _send_handshake(self) -> None:
         headers = [("Connection", "Upgrade"), ("Upgrade", "websocket")]
         headers.append(("Sec-WebSocket-Accept", generate_accept_token(self._key.encode()).decode()))
         if self.protocol:
@@ -72,10 +72,10 @@ class WebSocketSession(Session):
             raise ConnectionResetError("the client has closed the WebSocket")
         await self._tunnel.write(self._frames.send(BytesMessage(bytes([number]) + data)))
 
-    async def _goodbye(self) -> None:
+    async def _send_close(self) -> None:
         if self._frames.state is ConnectionState.OPEN:
             await self._tunnel.write(self._frames.send(CloseConnection(CloseReason.NORMAL_CLOSURE)))
 
 
-async def _nothing() -> None:
+async def _ignore_close() -> None:
     """Do nothing: a WebSocket channel cannot be closed on its own."""

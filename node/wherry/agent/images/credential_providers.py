@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from wherry.agent.images.logins import Login, matches, select, split_image
+from wherry.agent.images.logins import Login, matching_credentials, registry_matches, split_image
 from wherry.agent.runtime.interface import ImageAuth
 from wherry.agent.spec.views import EnvVar
 from wherry.api.clock import Clock
@@ -25,7 +25,7 @@ TIMEOUT_S: Final = 60.0
 _VERSION: Final = re.compile(r"credentialprovider\.kubelet\.k8s\.io/v1(alpha1|beta1)?")
 
 
-class _Entry(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class _ProviderEntry(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
     name: str
     match_images: list[str]
     default_cache_duration: str
@@ -44,22 +44,22 @@ class _Entry(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
             raise ValueError("tokenAttributes are not supported: plugins get no tokens of pods")
 
 
-class _Config(View, frozen=True, kw_only=True):
+class _ProviderConfig(View, frozen=True, kw_only=True):
     kind: Literal["CredentialProviderConfig"]
-    providers: list[_Entry]
+    providers: list[_ProviderEntry]
 
 
-class _Response(View, frozen=True, kw_only=True):
+class _ProviderResponse(View, frozen=True, kw_only=True):
     kind: Literal["CredentialProviderResponse"]
     cache_key_type: Literal["Image", "Registry", "Global"]
     cache_duration: str | None = None
     auth: dict[str, Login] | None = None
 
 
-class Provider:
+class CredentialProvider:
     """A credential provider plugin, with a cache of its responses until they expire."""
 
-    def __init__(self, entry: _Entry, directory: Path, clock: Clock) -> None:
+    def __init__(self, entry: _ProviderEntry, directory: Path, clock: Clock) -> None:
         self._path = directory.absolute() / entry.name
         if not (self._path.is_file() and os.access(self._path, os.X_OK)):
             raise ConfigError(f"plugin binary executable {self._path} did not exist")
@@ -68,21 +68,23 @@ class Provider:
         self._asking = asyncio.Lock()  # the pods of one Deployment share an answer
         self._cache: dict[str, tuple[float, dict[str, Login]]] = {}
 
-    async def logins(self, image: str) -> list[ImageAuth]:
+    async def credentials_for(self, image: str) -> list[ImageAuth]:
         """Return the plugin's registry credentials for `image`; [] if `matchImages` omits it.
 
         Raises:
             UnavailableError: the plugin failed.
         """
-        if not any(matches(pattern, image) for pattern in self._entry.match_images):
+        if not any(registry_matches(pattern, image) for pattern in self._entry.match_images):
             return []
         try:
             async with self._asking:
-                return select(await self._answer(*split_image(image)), image)
+                return matching_credentials(
+                    await self._cached_or_exec_plugin(*split_image(image)), image
+                )
         except (ValueError, msgspec.MsgspecError) as error:
             raise UnavailableError(f"the response of {self._path} is invalid: {error}") from error
 
-    async def _answer(self, registry: str, path: str) -> dict[str, Login]:
+    async def _cached_or_exec_plugin(self, registry: str, path: str) -> dict[str, Login]:
         entry, now = self._entry, self._clock.monotonic()
         keys = {"Image": f"{registry}/{path}", "Registry": registry, "Global": ""}
         self._cache = {key: kept for key, kept in self._cache.items() if kept[0] > now}
@@ -96,7 +98,7 @@ class Provider:
         }
         command, env = (str(self._path), *entry.args), {v.name: v.value for v in entry.env}
         output = await output_of(command, TIMEOUT_S, msgspec.json.encode(request), env)
-        response = msgspec.json.decode(output, type=_Response)
+        response = msgspec.json.decode(output, type=_ProviderResponse)
         until = now + parse_duration(response.cache_duration or entry.default_cache_duration)
         self._cache[keys[response.cache_key_type]] = until, response.auth or {}
         return response.auth or {}
@@ -104,7 +106,7 @@ class Provider:
 
 def load_providers(
     config: Path, directory: Path, clock: Clock, warn: Warn | None = None
-) -> list[Provider]:
+) -> list[CredentialProvider]:
     """Return the plugins of a CredentialProviderConfig file.
 
     `warn` is called for each repeated key in the file.
@@ -113,7 +115,7 @@ def load_providers(
         ConfigError: the file is invalid, or a plugin is not in `directory`.
     """
     try:
-        entries = parse_config(config.read_bytes(), _Config, warn).providers
-        return [Provider(entry, directory, clock) for entry in entries]
+        entries = parse_config(config.read_bytes(), _ProviderConfig, warn).providers
+        return [CredentialProvider(entry, directory, clock) for entry in entries]
     except (OSError, ValueError, ConfigError) as error:
         raise ConfigError(f"{config}: {error}") from error

@@ -32,39 +32,41 @@ class Login(msgspec.Struct):
     identitytoken: str = ""
 
 
-class _Config(msgspec.Struct):
+class _DockerConfig(msgspec.Struct):
     auths: dict[str, Login] = {}
 
 
-def logins(data: Mapping[str, str], image: str) -> list[ImageAuth]:
+def credentials_from_secret(data: Mapping[str, str], image: str) -> list[ImageAuth]:
     """Return the credentials for `image` from the `data` of an image pull Secret.
 
     The Secret is of type dockerconfigjson or dockercfg.
     """
     raw = data.get(".dockerconfigjson") or data.get(".dockercfg")
     old = ".dockerconfigjson" not in data
-    return config_logins(base64.b64decode(raw), image, old=old) if raw else []
+    return credentials_from_config(base64.b64decode(raw), image, old=old) if raw else []
 
 
-def config_logins(text: bytes, image: str, *, old: bool = False) -> list[ImageAuth]:
+def credentials_from_config(text: bytes, image: str, *, old: bool = False) -> list[ImageAuth]:
     """Return the credentials for `image` from a Docker config.json; [] if it is invalid.
 
     With `old`, `text` has the legacy .dockercfg format.
     """
     try:
         content = json.loads(text)  # which, unlike msgspec, takes a byte-order mark
-        return select(msgspec.convert({"auths": content} if old else content, _Config).auths, image)
+        return matching_credentials(
+            msgspec.convert({"auths": content} if old else content, _DockerConfig).auths, image
+        )
     except (ValueError, RecursionError, msgspec.MsgspecError) as error:
         log.warning("a Docker configuration cannot be read and is not used: %s", error)
         return []
 
 
-def select(entries: Mapping[str, Login], image: str) -> list[ImageAuth]:
+def matching_credentials(entries: Mapping[str, Login], image: str) -> list[ImageAuth]:
     """Return the credentials of those `entries` that match `image`, the most specific first."""
-    fitting = [server for server in entries if matches(server, image)]
-    fitting.sort(key=lambda server: ("*" in server, -len(_split(server)[1])))
+    fitting = [server for server in entries if registry_matches(server, image)]
+    fitting.sort(key=lambda server: ("*" in server, -len(_split_registry_key(server)[1])))
     chosen = [entries[server] for server in fitting]
-    return [login(e.username, e.password, e.auth, e.identitytoken) for e in chosen]
+    return [build_image_auth(e.username, e.password, e.auth, e.identitytoken) for e in chosen]
 
 
 def split_image(image: str) -> tuple[str, str]:
@@ -78,10 +80,10 @@ def split_image(image: str) -> tuple[str, str]:
     return HUB, path if "/" in path else f"library/{path}"
 
 
-def matches(server: str, image: str) -> bool:
+def registry_matches(server: str, image: str) -> bool:
     """Tell whether `server`, a registry pattern from a Docker config, matches `image`."""
     host, path = split_image(image)
-    wanted, prefix = _split(server)
+    wanted, prefix = _split_registry_key(server)
     if not path.startswith(prefix):
         return False
     name, _, port = host.partition(":")
@@ -94,14 +96,16 @@ def matches(server: str, image: str) -> bool:
     )
 
 
-def _split(server: str) -> tuple[str, str]:
+def _split_registry_key(server: str) -> tuple[str, str]:
     """Split a registry key of a Docker config into host and repository path prefix."""
     host, _, path = server.partition("://")[2 if "://" in server else 0].partition("/")
     first, _, rest = path.partition("/")
     return HUB if host in _HUB_NAMES else host, rest if first in _API_PATHS else path
 
 
-def login(username: str, password: str, auth: str, identity_token: str = "") -> ImageAuth:
+def build_image_auth(
+    username: str, password: str, auth: str, identity_token: str = ""
+) -> ImageAuth:
     """Return a login; `auth`, USER:PASSWORD in base64, overrides `username` and `password`.
 
     Raises:

@@ -18,7 +18,7 @@ from random import Random
 from typing import Annotated, Final
 
 from wherry.agent.images.credential_providers import load_providers
-from wherry.agent.images.logins import config_logins
+from wherry.agent.images.logins import credentials_from_config
 from wherry.agent.images.registries import HEADER, HOSTS_FILE, TLS_PREFIX, Registries, render
 from wherry.agent.runtime.interface import ImageAuth, Runtime, RuntimeRefusedError
 from wherry.agent.spec.views import Secret
@@ -93,19 +93,19 @@ class NodeRegistries:
         self._last: dict[str, Registries] = {}  # by source
         self._told: set[str] = set()
 
-    async def logins(self, image: str) -> list[ImageAuth]:
+    async def credentials_for(self, image: str) -> list[ImageAuth]:
         """Return the node's credentials to try for `image`, after reading the configuration again.
 
         They come from registries.yaml, Docker's config.json and the credential providers, in that
         order.
         """
         await self._refresh()
-        found = self._registries.logins(image)
-        if data := _read(self._docker_config):
-            found += config_logins(data, image)
+        found = self._registries.credentials_for(image)
+        if data := _read_or_empty(self._docker_config):
+            found += credentials_from_config(data, image)
         for provider in self._providers:
             try:
-                found += await provider.logins(image)
+                found += await provider.credentials_for(image)
             except UnavailableError as error:
                 self._warn("FailedCredentialProvider", str(error))
         return found
@@ -154,7 +154,7 @@ class NodeRegistries:
             raise ConfigError(f"{source}: {error}") from error
         return self._last[source]
 
-    def _own(self) -> bytes | None:
+    def _read_node_file(self) -> bytes | None:
         """Read the node's registries.yaml; return None if the default file does not exist.
 
         A file named by `--private-registry` must exist.
@@ -169,7 +169,7 @@ class NodeRegistries:
         if secret is not None and FILE not in data:
             raise ConfigError(f"Secret {NAMESPACE}/{NAME} has no key {FILE}")
         shared = self._parse(data.get(FILE), f"Secret {NAMESPACE}/{NAME}", problems)
-        own = self._parse(self._own(), str(self._file), problems)
+        own = self._parse(self._read_node_file(), str(self._file), problems)
         registries = Registries(shared.mirrors | own.mirrors, shared.configs | own.configs)
         files = render(
             registries, lambda name: data.get(name) or (self._file.parent / name).read_bytes()
@@ -181,23 +181,23 @@ class NodeRegistries:
         # Until an API server has answered, the files that came from the Secret stay.
         complete = self._secrets.synced.is_set()
         if directory and (directory, files, complete) != self._written:
-            _write(Path(directory), files)
+            _write_host_files(Path(directory), files)
             if complete:
-                _remove_others(Path(directory), files)
+                _remove_stale_files(Path(directory), files)
             self._written = directory, files, complete
         self._registries = registries
 
 
-def _read(path: Path) -> bytes:
+def _read_or_empty(path: Path) -> bytes:
     with contextlib.suppress(FileNotFoundError):
         return path.read_bytes()
     return b""
 
 
-def _write(directory: Path, files: Mapping[str, bytes]) -> None:
+def _write_host_files(directory: Path, files: Mapping[str, bytes]) -> None:
     for name, data in files.items():
         path = directory / name
-        before = _read(path)
+        before = _read_or_empty(path)
         if path.name == HOSTS_FILE and before and not before.startswith(HEADER):
             atomic_write(path.with_name(_SET_ASIDE), before, mode=0o600)
         if before != data:
@@ -205,13 +205,13 @@ def _write(directory: Path, files: Mapping[str, bytes]) -> None:
             atomic_write(path, data, mode=0o600)
 
 
-def _remove_others(directory: Path, files: Mapping[str, bytes]) -> None:
+def _remove_stale_files(directory: Path, files: Mapping[str, bytes]) -> None:
     """Remove the hosts.toml and TLS files that the agent wrote and `files` no longer lists.
 
     A hosts.toml that the agent had set aside is restored.
     """
     for path in sorted(directory.glob("*/*")):
-        hosts = path.name == HOSTS_FILE and _read(path).startswith(HEADER)
+        hosts = path.name == HOSTS_FILE and _read_or_empty(path).startswith(HEADER)
         if str(path.relative_to(directory)) in files or not (
             hosts or path.match(f"{TLS_PREFIX}*.pem")
         ):

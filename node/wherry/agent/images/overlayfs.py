@@ -22,7 +22,7 @@ _TRIAL: Final = (
 _TRIAL_S: Final = 10.0
 
 
-def why_refused(snapshots: Path) -> str:
+def overlayfs_problem(snapshots: Path) -> str:
     """Return why the snapshotter in `snapshots` cannot work; "" if it can, or if that is unknown.
 
     The trial mount is made in a mount namespace of its own, and ends with it.
@@ -31,15 +31,20 @@ def why_refused(snapshots: Path) -> str:
         return ""
     try:
         with tempfile.TemporaryDirectory(dir=snapshots.parent, prefix="wherry-trial") as scratch:
-            if _run("unshare", "--mount", "sh", "-c", _TRIAL, "sh", scratch).returncode != _REFUSED:
+            if (
+                _run_command("unshare", "--mount", "sh", "-c", _TRIAL, "sh", scratch).returncode
+                != _REFUSED
+            ):
                 return ""
-        kind = _run("stat", "--file-system", "--format=%T", str(snapshots.parent)).stdout.strip()
+        kind = _run_command(
+            "stat", "--file-system", "--format=%T", str(snapshots.parent)
+        ).stdout.strip()
     except (OSError, subprocess.TimeoutExpired):
         return ""  # such as a full disk, which has its own message
     return f"overlayfs refuses the file system ({kind or 'unknown'}) of {snapshots.parent}"
 
 
-def _run(*command: str) -> subprocess.CompletedProcess[str]:
+def _run_command(*command: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(  # noqa: S603  # the path is an argument of the script
         command, capture_output=True, text=True, errors="replace", timeout=_TRIAL_S, check=False
     )
@@ -57,6 +62,6 @@ class OverlayCheck:
         if self._passed:
             return ""
         directory = await self._runtime.image_directory()
-        why = directory and await asyncio.to_thread(why_refused, Path(directory))
+        why = directory and await asyncio.to_thread(overlayfs_problem, Path(directory))
         self._passed = not why
         return why and f"{why}; mount ext4 or xfs there, or in a container a volume"

@@ -73,7 +73,7 @@ class ImagePuller:
         if not IMAGE_REFERENCE.fullmatch(name):
             message = (
                 f'Failed to apply default image tag "{name}": couldn\'t parse image name '
-                f'"{name}": invalid reference format{_upper_case(name)}'
+                f'"{name}": invalid reference format{_lowercase_hint(name)}'
             )
             report("Warning", "InspectFailed", message)
             report("Warning", "Failed", "Error: InvalidImageName")
@@ -99,12 +99,12 @@ class ImagePuller:
                 image_id = await self._pull_with(name, auths)
                 image = await self._runtime.image(name) or await self._runtime.image(image_id)
             except RuntimeRefusedError as error:
-                self._failed(uid, name)
+                self._record_pull_failure(uid, name)
                 report("Warning", "Failed", f'Failed to pull image "{name}": {error}')
                 report("Warning", "Failed", "Error: ErrImagePull")
                 raise ImageError(name, "ErrImagePull", str(error)) from error
         if image is None:
-            self._failed(uid, name)
+            self._record_pull_failure(uid, name)
             raise ImageError(name, "ErrImagePull", f'image "{name}" vanished after it was pulled')
         self._backoffs.pop((uid, name), None)
         now = self._clock.monotonic()
@@ -130,7 +130,7 @@ class ImagePuller:
                 continue
         return await self._runtime.pull_image(name, auths[-1] if auths else None)
 
-    def _failed(self, uid: str, name: str) -> None:
+    def _record_pull_failure(self, uid: str, name: str) -> None:
         old = self._backoffs.get((uid, name))
         earlier = 0 if old is None else old.failures
         delay_s = exponential_s(earlier, first_s=FIRST_BACKOFF_S, most_s=MAX_BACKOFF_S)
@@ -141,13 +141,13 @@ class ImagePuller:
         known = self._backoffs.get((uid, name))
         return known.until if known is not None else self._clock.now() + FIRST_BACKOFF_S
 
-    def forget(self, uid: str) -> None:
+    def forget_backoffs(self, uid: str) -> None:
         """Drop the image pull back-offs of pod `uid`."""
         for key in [k for k in self._backoffs if k[0] == uid]:
             del self._backoffs[key]
 
 
-def _upper_case(name: str) -> str:
+def _lowercase_hint(name: str) -> str:
     """Return the "must be lowercase" suffix for the error about an invalid image name.
 
     Return "" if the name would be invalid in lower case too.

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from wherry.agent.images.logins import HUB, login, split_image
+from wherry.agent.images.logins import HUB, build_image_auth, split_image
 from wherry.agent.runtime.interface import ImageAuth
 
 HEADER: Final = b"# Written by wherry agent from registries.yaml.\n"
@@ -18,11 +18,11 @@ _HOST: Final = re.compile(r"(?:[A-Za-z0-9][-A-Za-z0-9.]*|\[[0-9A-Fa-f:]+\])(?::[
 _HUB_SERVER: Final = "registry-1.docker.io"
 
 
-class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _StrictStruct(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     pass
 
 
-class Mirror(_Strict, frozen=True):
+class Mirror(_StrictStruct, frozen=True):
     """The mirror URLs of a registry, which are tried in order before the registry itself."""
 
     endpoint: list[str] = []
@@ -44,7 +44,7 @@ class Mirror(_Strict, frozen=True):
         return list(dict.fromkeys(e if "://" in e else f"https://{e}" for e in self.endpoint))
 
 
-class Auth(_Strict, frozen=True):
+class Auth(_StrictStruct, frozen=True):
     """Registry credentials in registries.yaml; `auth` is USER:PASSWORD in base64."""
 
     username: str = ""
@@ -53,15 +53,15 @@ class Auth(_Strict, frozen=True):
     identity_token: str = ""
 
     def __post_init__(self) -> None:
-        self.at("")
+        self.for_server("")
 
-    def at(self, server: str) -> ImageAuth:
+    def for_server(self, server: str) -> ImageAuth:
         """Return these credentials as an `ImageAuth` that is valid only for the host `server`."""
-        plain = login(self.username, self.password, self.auth)
+        plain = build_image_auth(self.username, self.password, self.auth)
         return ImageAuth(plain.username, plain.password, self.identity_token, f"https://{server}")
 
 
-class Tls(_Strict, frozen=True):
+class Tls(_StrictStruct, frozen=True):
     """The TLS settings for a registry: a private CA and a client certificate."""
 
     ca_file: str = ""
@@ -74,14 +74,14 @@ class Tls(_Strict, frozen=True):
             raise ValueError("cert_file and key_file must be given together")
 
 
-class HostConfig(_Strict, frozen=True):
+class HostConfig(_StrictStruct, frozen=True):
     """The login and TLS settings of one registry or mirror."""
 
     auth: Auth | None = None
     tls: Tls = Tls()
 
 
-class Registries(_Strict, frozen=True):
+class Registries(_StrictStruct, frozen=True):
     """The content of registries.yaml; map keys are HOST[:PORT], or `*` for all other hosts."""
 
     mirrors: dict[str, Mirror] = {}
@@ -98,17 +98,21 @@ class Registries(_Strict, frozen=True):
         """Return the mirror URLs of `registry`, or those of `*` if it has no entry."""
         return self.mirrors.get(registry, self.mirrors.get("*", Mirror())).urls
 
-    def config(self, host: str) -> HostConfig:
+    def host_config(self, host: str) -> HostConfig:
         """Return the credentials and TLS settings for `host`, or those of `*` if it has none."""
         names = (HUB, _HUB_SERVER, "*") if host in (HUB, _HUB_SERVER) else (host, "*")
         return next((self.configs[name] for name in names if name in self.configs), HostConfig())
 
-    def logins(self, image: str) -> list[ImageAuth]:
+    def credentials_for(self, image: str) -> list[ImageAuth]:
         """Return the credentials for the mirrors of `image`, followed by those for its registry."""
         registry, _ = split_image(image)
         hosts = [urlsplit(url).netloc for url in self.endpoints(registry)]
         hosts.append(_HUB_SERVER if registry == HUB else registry)
-        return [auth.at(host) for host in dict.fromkeys(hosts) if (auth := self.config(host).auth)]
+        return [
+            auth.for_server(host)
+            for host in dict.fromkeys(hosts)
+            if (auth := self.host_config(host).auth)
+        ]
 
 
 def render(registries: Registries, read: Callable[[str], bytes]) -> dict[str, bytes]:
@@ -119,17 +123,19 @@ def render(registries: Registries, read: Callable[[str], bytes]) -> dict[str, by
     files: dict[str, bytes] = {}
 
     def tls_lines(folder: str, host: str) -> list[str]:
-        def copy(name: str, role: str) -> str:
+        def copy_tls_file(name: str, role: str) -> str:
             copied = f"{TLS_PREFIX}{host}-{role}.pem"
             files[f"{folder}/{copied}"] = read(name)
             return json.dumps(copied)  # a TOML string is written like a JSON string
 
-        tls = registries.config(host).tls
+        tls = registries.host_config(host).tls
         lines = ["skip_verify = true"] if tls.insecure_skip_verify else []
         if tls.ca_file:
-            lines.append(f"ca = {copy(tls.ca_file, 'ca')}")
+            lines.append(f"ca = {copy_tls_file(tls.ca_file, 'ca')}")
         if tls.cert_file:
-            lines.append(f"client = [[{copy(tls.cert_file, 'cert')}, {copy(tls.key_file, 'key')}]]")
+            lines.append(
+                f"client = [[{copy_tls_file(tls.cert_file, 'cert')}, {copy_tls_file(tls.key_file, 'key')}]]"
+            )
         return lines
 
     with_tls = [name for name, config in registries.configs.items() if config.tls != Tls()]

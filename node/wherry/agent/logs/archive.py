@@ -1,6 +1,6 @@
 """Keeps the log files that the agent deletes: compressed, and bounded by age, bytes and free disk.
 
-    ARCHIVE/NAMESPACE_POD_UID/pod.json      the pod's `Description`, written when the pod starts
+    ARCHIVE/NAMESPACE_POD_UID/pod.json      the pod's `PodLogMetadata`, written when the pod starts
     ARCHIVE/NAMESPACE_POD_UID/*.gz          see `segments.py`
 
 A file is compressed, synced and renamed before its original is deleted, so a killed agent loses
@@ -21,9 +21,9 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.logs.description import Description, describe
-from wherry.agent.logs.retention import Kept, to_remove
-from wherry.agent.logs.segments import names, open_live, parse_archived
+from wherry.agent.logs.description import PodLogMetadata, pod_log_metadata
+from wherry.agent.logs.retention import ArchivedFile, files_to_remove
+from wherry.agent.logs.segments import list_directory, open_live, parse_archive_name
 from wherry.agent.runtime.config import log_directory, pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
@@ -79,7 +79,7 @@ class LogArchive:
                 async with asyncio.timeout(PERIOD_S):
                     while True:
                         self._relabelled.clear()
-                        await asyncio.to_thread(self.describe, list(pods()))
+                        await asyncio.to_thread(self.write_pod_metadata, list(pods()))
                         await self._relabelled.wait()
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
@@ -89,25 +89,25 @@ class LogArchive:
             if was.labels != now.labels or was.owner_references != now.owner_references:
                 self._relabelled.set()
 
-    def description(self, directory: str) -> Description | None:
+    def read_pod_metadata(self, directory: str) -> PodLogMetadata | None:
         """Read a pod's archived metadata; return None if it is missing or unreadable.
 
         `directory` is the name of the pod's log directory, NAMESPACE_POD_UID.
         """
         try:
             raw = (self.root / directory / DESCRIPTION).read_bytes()
-            return msgspec.json.decode(raw, type=Description)
+            return msgspec.json.decode(raw, type=PodLogMetadata)
         except (OSError, ValueError):
             return None
 
-    def describe(self, pods: Iterable[Pod]) -> None:
+    def write_pod_metadata(self, pods: Iterable[Pod]) -> None:
         """Write pod.json for each of `pods` that has a log directory and changed metadata."""
         for pod in pods:
             live = Path(log_directory(pod_ref(pod), str(self.live_root)))
             try:
                 with self._describing:
-                    current = describe(pod, self._clock.now())
-                    if current != self.description(live.name) and live.exists():
+                    current = pod_log_metadata(pod, self._clock.now())
+                    if current != self.read_pod_metadata(live.name) and live.exists():
                         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
                         (self.root / live.name).mkdir(exist_ok=True)
                         new = self.root / live.name / f"{DESCRIPTION}.new"
@@ -116,7 +116,7 @@ class LogArchive:
             except OSError as error:
                 log.warning("the logs of pod %s cannot be searched: %s", pod.full_name, error)
 
-    def keep(self, path: Path) -> None:
+    def archive_file(self, path: Path) -> None:
         """Copy a log file that is about to be deleted into the archive, if there is room for it."""
         directory = self.root / path.parent.parent.name
         try:
@@ -126,7 +126,7 @@ class LogArchive:
         except OSError as error:
             log.warning("%s is not archived: %s", path, error)
         used = self._used_bytes
-        if used is None or used > self._policy.most_bytes or self.is_in_the_way():
+        if used is None or used > self._policy.most_bytes or self.should_free_space():
             self.trim()
 
     def _compress(self, path: Path, directory: Path) -> None:
@@ -143,7 +143,7 @@ class LogArchive:
                         packing.write(block)
                 target.flush()
                 os.fsync(target.fileno())
-                size = _on_disk(target.tell())
+                size = _disk_usage_bytes(target.tell())
             now = self._clock.now()
             os.utime(partial, (now, now))
             partial.rename(directory / opened[0].archive_name)
@@ -152,7 +152,7 @@ class LogArchive:
         if self._used_bytes is not None:
             self._used_bytes += size
 
-    def is_in_the_way(self) -> bool:
+    def should_free_space(self) -> bool:
         """Tell whether the disk is low on space and trimming the archive might free some.
 
         The call does not block.
@@ -172,14 +172,14 @@ class LogArchive:
 
     def _trim(self) -> None:
         (self.root / _PARTIAL).unlink(missing_ok=True)
-        pods = names(self.root)
-        files = {file for pod in pods for file in self._files(pod)}
+        pods = list_directory(self.root)
+        files = {file for pod in pods for file in self._archived_files(pod)}
         used = sum(file.size_bytes for file in files)
         room = min(self._policy.most_bytes, used + self._spare_bytes())
         if used > room:
             room = room * 9 // 10  # or every further file would need this scan
         oldest = self._clock.now() - self._policy.most_age_s
-        for file in to_remove(files, oldest=oldest, most_bytes=room):
+        for file in files_to_remove(files, oldest=oldest, most_bytes=room):
             (self.root / file.pod / file.name).unlink(missing_ok=True)
             files.remove(file)
         self._used_bytes = sum(file.size_bytes for file in files)
@@ -188,14 +188,16 @@ class LogArchive:
                 if not (self.live_root / pod).exists():
                     shutil.rmtree(self.root / pod, ignore_errors=True)
 
-    def _files(self, pod: str) -> Iterable[Kept]:
-        for name in names(self.root / pod):
-            if segment := parse_archived(name):
+    def _archived_files(self, pod: str) -> Iterable[ArchivedFile]:
+        for name in list_directory(self.root / pod):
+            if segment := parse_archive_name(name):
                 stat = (self.root / pod / name).stat()
-                yield Kept(stat.st_mtime, segment.first_ns, pod, name, _on_disk(stat.st_size))
+                yield ArchivedFile(
+                    stat.st_mtime, segment.first_ns, pod, name, _disk_usage_bytes(stat.st_size)
+                )
 
 
-def _on_disk(size_bytes: int) -> int:
+def _disk_usage_bytes(size_bytes: int) -> int:
     """Estimate the disk usage of an archived file in bytes.
 
     The size is rounded up to whole blocks, plus two for the pod's directory and its pod.json.

@@ -10,7 +10,7 @@ from wherry.api.selectors import parse_labels
 from wherry.api.times import parse_time
 
 
-class Description(msgspec.Struct, frozen=True):
+class PodLogMetadata(msgspec.Struct, frozen=True):
     """The metadata by which a log search selects a pod.
 
     `owners` are `Kind/name`, and `created` is in seconds since 1970.
@@ -24,20 +24,20 @@ class Description(msgspec.Struct, frozen=True):
     owners: tuple[str, ...]
 
 
-def describe(pod: Pod, now: float) -> Description:
+def pod_log_metadata(pod: Pod, now: float) -> PodLogMetadata:
     """Return the metadata of `pod` that is stored with its logs.
 
     A static pod counts as created `now`, since it keeps running if its namespace is recreated.
     """
     meta = pod.metadata
-    stamp = None if pod.static else meta.creation_timestamp
+    stamp = None if pod.is_static else meta.creation_timestamp
     created = parse_time(stamp) if stamp else now
-    return Description(meta.namespace, meta.name, meta.uid, created, meta.labels, pod.owners)
+    return PodLogMetadata(meta.namespace, meta.name, meta.uid, created, meta.labels, pod.owners)
 
 
-def selection(
+def build_pod_filter(
     namespace: str, namespace_created: float, query: LogQuery
-) -> Callable[[Description], bool]:
+) -> Callable[[PodLogMetadata], bool]:
     """Return a predicate that tells whether a log search with `query` covers a pod.
 
     A pod that is older than its namespace belonged to an earlier namespace of that name.

@@ -28,7 +28,7 @@ _TOKEN: Final = re.compile(
 """An anchor, or a part of a pattern in which these characters are no anchors."""
 
 
-def time_of(record: bytes, at: int = 0) -> int:
+def record_time_ns(record: bytes, at: int = 0) -> int:
     """Return the time of the log record at offset `at` in Unix nanoseconds; 0 if it has none.
 
     The timestamp may have a zone offset, since containerd writes local time.
@@ -37,12 +37,12 @@ def time_of(record: bytes, at: int = 0) -> int:
     if found is None:
         return 0
     second, fraction, zone = found.groups(b"")
-    whole = _second_ns(second + zone)
+    whole = _parse_second_ns(second + zone)
     return whole and whole + int(fraction.ljust(9, b"0"))
 
 
 @lru_cache(1024)
-def _second_ns(text: bytes) -> int:
+def _parse_second_ns(text: bytes) -> int:
     try:
         return int(parse_time(text.decode())) * SECOND
     except ValueError:
@@ -101,7 +101,11 @@ class Scanner:
         found = []
         for record in block.split(b"\n") if parted else self._pattern.candidates(block):
             parts = record.split(b" ", 3)
-            if len(parts) != 4 or parts[2] not in (b"F", b"P") or not (at := time_of(record)):
+            if (
+                len(parts) != 4
+                or parts[2] not in (b"F", b"P")
+                or not (at := record_time_ns(record))
+            ):
                 continue  # cut short by a crash
             _, stream, tag, text = parts
             if parted:
@@ -113,7 +117,7 @@ class Scanner:
                 found.append((at, stream, text))
         return found
 
-    def finish(self) -> list[Found]:
+    def flush_partial_lines(self) -> list[Found]:
         """Return and forget the matching partial lines whose final record has not been read."""
         begun, self._begun = self._begun, {}
         return [(at, s, text) for s, (at, text) in begun.items() if self._pattern.matches(text)]

@@ -16,7 +16,7 @@ MAX_FILES: Final = 10_000
 """The most files in the archive, because each search lists them all."""
 
 
-class Kept(NamedTuple):
+class ArchivedFile(NamedTuple):
     """A file of the archive; a pod's files sort oldest first. `pod` is `NAMESPACE_NAME_UID`."""
 
     archived: float
@@ -26,9 +26,9 @@ class Kept(NamedTuple):
     size_bytes: int
 
 
-def to_remove(
-    files: Iterable[Kept], *, oldest: float, most_bytes: int, most_files: int = MAX_FILES
-) -> list[Kept]:
+def files_to_remove(
+    files: Iterable[ArchivedFile], *, oldest: float, most_bytes: int, most_files: int = MAX_FILES
+) -> list[ArchivedFile]:
     """Return the archived log files to delete so that age, size and count stay in bounds.
 
     Files archived before `oldest`, a Unix time, are always among them.
@@ -36,19 +36,19 @@ def to_remove(
     ordered = sorted(files)
     expired = max(sum(file.archived < oldest for file in ordered), len(ordered) - most_files)
     removed = ordered[:expired]
-    pods: dict[str, list[Kept]] = defaultdict(list)
+    pods: dict[str, list[ArchivedFile]] = defaultdict(list)
     pod_bytes, namespace_bytes = Counter[str](), Counter[str]()
     for file in reversed(ordered[expired:]):
         pods[file.pod].append(file)
         pod_bytes[file.pod] += file.size_bytes
         namespace_bytes[file.pod.partition("_")[0]] += file.size_bytes
 
-    def rank(pod: str) -> tuple[int, Kept]:
+    def removal_priority(pod: str) -> tuple[int, ArchivedFile]:
         return -pod_bytes[pod].bit_length(), pods[pod][-1]
 
-    queues: dict[str, list[tuple[int, Kept]]] = defaultdict(list)
+    queues: dict[str, list[tuple[int, ArchivedFile]]] = defaultdict(list)
     for pod in pods:
-        heapq.heappush(queues[pod.partition("_")[0]], rank(pod))
+        heapq.heappush(queues[pod.partition("_")[0]], removal_priority(pod))
     while namespace_bytes.total() > max(most_bytes, 0):
         namespace = max(namespace_bytes, key=namespace_bytes.__getitem__)
         _, file = heapq.heappop(queues[namespace])
@@ -56,5 +56,5 @@ def to_remove(
         pod_bytes[file.pod] -= file.size_bytes
         namespace_bytes[namespace] -= file.size_bytes
         if pods[file.pod]:
-            heapq.heappush(queues[namespace], rank(file.pod))
+            heapq.heappush(queues[namespace], removal_priority(file.pod))
     return removed

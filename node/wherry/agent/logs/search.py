@@ -18,15 +18,15 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.logs.archive import LogArchive
-from wherry.agent.logs.description import Description
-from wherry.agent.logs.records import Found, Pattern, Scanner, time_of
+from wherry.agent.logs.description import PodLogMetadata
+from wherry.agent.logs.records import Found, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.segments import (
     LiveFile,
     Segment,
+    list_directory,
     live_segments,
-    names,
     open_segment,
-    parse_archived,
+    parse_archive_name,
 )
 from wherry.api.clock import Clock
 from wherry.api.log_search import ALL_NAMESPACES, SECOND, Batch, LogLine, LogQuery, Selected
@@ -43,7 +43,7 @@ _Blocks = Generator[tuple[int, list[Found]], None, None]
 
 
 @dataclass(slots=True)
-class _Attempt:
+class _ContainerRunProgress:
     """One run of a container in a log search, with the offset read so far in each log file."""
 
     scanner: Scanner
@@ -51,17 +51,17 @@ class _Attempt:
 
 
 @dataclass(slots=True)
-class _Pod:
+class _PodProgress:
     """A log search's progress in one pod.
 
     `settled` lists the pod's archived files once it has no live ones.
     """
 
-    attempts: dict[tuple[str, int], _Attempt] = field(default_factory=dict)
+    attempts: dict[tuple[str, int], _ContainerRunProgress] = field(default_factory=dict)
     settled: list[str] | None = None
 
 
-class Search:
+class LogSearch:
     """A search in the logs of those pods of `namespace` that `selected` accepts.
 
     Raises:
@@ -73,7 +73,7 @@ class Search:
         archive: LogArchive,
         node: str,
         namespace: str,
-        selected: Callable[[Description], bool],
+        selected: Callable[[PodLogMetadata], bool],
         query: LogQuery,
         clock: Clock,
     ) -> None:
@@ -85,14 +85,14 @@ class Search:
         self._until_ns = query.until_ns or 1 << 63
         self._clock = clock
         self._pattern = Pattern(query.pattern)
-        self._pods: dict[str, _Pod] = {}
+        self._pods: dict[str, _PodProgress] = {}
         self._problems: list[str] = []
         self._found_pods = 0
         self._found_containers: set[str] = set()
-        self._batches = self._passes()
+        self._batches = self._scan_repeatedly()
         self._stepping = threading.Lock()
 
-    def step(self) -> Batch:
+    def next_batch(self) -> Batch:
         """Return the next batch of matching lines.
 
         After a batch marked `complete`, the next call starts another pass over the log files.
@@ -101,26 +101,26 @@ class Search:
             return next(self._batches, Batch([], 0))
 
     def close(self) -> None:
-        """Close the open log files, after waiting for a `step` that may still be running."""
+        """Close the open log files, after waiting for a `next_batch` that may still be running."""
         with self._stepping:
             self._batches.close()
 
-    def _passes(self) -> Generator[Batch, None, None]:
+    def _scan_repeatedly(self) -> Generator[Batch, None, None]:
         while True:
             began_ns = int(self._clock.now() * SECOND)
             with ExitStack() as stack:
                 readers = [
                     (files[0][0].first_ns, n, pod, files[0][0], stack.enter_context(closing(read)))
-                    for n, (pod, files, read) in enumerate(self._readers())
+                    for n, (pod, files, read) in enumerate(self._container_readers())
                 ]
-                yield from self._merge(readers)
+                yield from self._merge_by_time(readers)
             problems, self._problems = tuple(self._problems), []
             selected = Selected(self._found_pods, frozenset(self._found_containers))
             self._found_pods, self._found_containers = 0, set()
             yield Batch([], began_ns, complete=True, problems=problems, selected=selected)
 
-    def _merge(
-        self, readers: list[tuple[int, int, Description, Segment, _Blocks]]
+    def _merge_by_time(
+        self, readers: list[tuple[int, int, PodLogMetadata, Segment, _Blocks]]
     ) -> Iterator[Batch]:
         heapq.heapify(readers)
         waiting: list[tuple[int, int, LogLine]] = []
@@ -151,44 +151,55 @@ class Search:
         if ready:
             yield Batch(ready, ready[-1].time_ns)
 
-    def _readers(self) -> Iterator[tuple[Description, _Files, _Blocks]]:
+    def _container_readers(self) -> Iterator[tuple[PodLogMetadata, _Files, _Blocks]]:
         """Yield pod, log files and block reader for each container run that the search selects."""
-        listed = [name for name in names(self._archive.root) if name.startswith(self._prefix)]
-        self._pods = {name: self._pods.get(name) or _Pod() for name in listed}
+        listed = [
+            name for name in list_directory(self._archive.root) if name.startswith(self._prefix)
+        ]
+        self._pods = {name: self._pods.get(name) or _PodProgress() for name in listed}
         for name, state in self._pods.items():
             live, archived = self._archive.live_root / name, self._archive.root / name
-            if state.settled is not None and not live.exists() and state.settled == names(archived):
+            if (
+                state.settled is not None
+                and not live.exists()
+                and state.settled == list_directory(archived)
+            ):
                 continue
-            pod = self._archive.description(name)
+            pod = self._archive.read_pod_metadata(name)
             if pod is None or not self._selected(pod):
-                state.settled = None if live.exists() else names(archived)
+                state.settled = None if live.exists() else list_directory(archived)
                 continue
-            growing, kept = live_segments(live), names(archived)
+            growing, kept = live_segments(live), list_directory(archived)
             state.settled = None if growing else kept
-            files = {**growing, **dict.fromkeys(filter(None, map(parse_archived, kept)))}
+            files = {**growing, **dict.fromkeys(filter(None, map(parse_archive_name, kept)))}
             self._found_pods += 1
-            self._found_containers.update(names(live), (segment.container for segment in files))
+            self._found_containers.update(
+                list_directory(live), (segment.container for segment in files)
+            )
             attempts: dict[tuple[str, int], _Files] = defaultdict(list)
             for segment in sorted(files):
                 if self._query.container in ("", segment.container):
                     attempts[segment[:2]].append((segment, files[segment]))
             state.attempts = {
-                key: state.attempts.get(key) or _Attempt(Scanner(self._pattern)) for key in attempts
+                key: state.attempts.get(key) or _ContainerRunProgress(Scanner(self._pattern))
+                for key in attempts
             }
             for key, own in attempts.items():
-                yield pod, own, self._read(state.attempts[key], own, live, archived)
+                yield pod, own, self._scan_run_logs(state.attempts[key], own, live, archived)
 
-    def _read(self, attempt: _Attempt, files: _Files, live: Path, archived: Path) -> _Blocks:
+    def _scan_run_logs(
+        self, attempt: _ContainerRunProgress, files: _Files, live: Path, archived: Path
+    ) -> _Blocks:
         """Yield (latest timestamp in ns, matching lines) for each unread block of a run's logs."""
         attempt.offsets = {segment: attempt.offsets.get(segment, 0) for segment, _ in files}
         position = 0
         for segment, file in files:
             path = file.path if file else archived / segment.archive_name
-            if segment.first_ns >= self._until_ns or self._is_before(path):
+            if segment.first_ns >= self._until_ns or self._is_older_than_query(path):
                 continue
             try:
-                for block in _blocks(attempt.offsets, segment, file, live, archived):
-                    last = time_of(block, block.rfind(b"\n", 0, -1) + 1)
+                for block in _read_unread_blocks(attempt.offsets, segment, file, live, archived):
+                    last = record_time_ns(block, block.rfind(b"\n", 0, -1) + 1)
                     position = max(position, last)
                     wanted = not 0 < last < self._query.since_ns
                     yield position, attempt.scanner.scan(block) if wanted else []
@@ -196,9 +207,9 @@ class Search:
                 attempt.offsets[segment] = _ALL
                 self._problems.append(f"cannot read {path}: {error}")
         if not self._query.follow or not any(file for _, file in files):
-            yield position, attempt.scanner.finish()
+            yield position, attempt.scanner.flush_partial_lines()
 
-    def _is_before(self, path: Path) -> bool:
+    def _is_older_than_query(self, path: Path) -> bool:
         """Tell whether a log file was last written before the query's `since_ns`.
 
         A margin of 2 s allows for file times that lag.
@@ -209,7 +220,7 @@ class Search:
         return False
 
 
-def _blocks(
+def _read_unread_blocks(
     offsets: dict[Segment, int], segment: Segment, file: LiveFile | None, live: Path, archived: Path
 ) -> Iterator[bytes]:
     """Yield the unread part of a log file in blocks of whole records, advancing `offsets`.

@@ -16,7 +16,7 @@ from io import BufferedIOBase
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wherry.agent.logs.records import time_of
+from wherry.agent.logs.records import record_time_ns
 
 _LIVE: Final = re.compile(r"(\d+)\.log(?:\.\w+)?")
 _ARCHIVED: Final = re.compile(r"([^.]+)\.(\d+)\.(\d+)\.gz")
@@ -43,7 +43,7 @@ class LiveFile(NamedTuple):
     size_bytes: int
 
 
-def names(directory: Path) -> list[str]:
+def list_directory(directory: Path) -> list[str]:
     """Return the sorted entries of `directory`; [] if it does not exist."""
     try:
         return sorted(os.listdir(directory))  # noqa: PTH208 - paths cost more than the call
@@ -51,7 +51,7 @@ def names(directory: Path) -> list[str]:
         return []
 
 
-def parse_archived(name: str) -> Segment | None:
+def parse_archive_name(name: str) -> Segment | None:
     """Parse a file name of the log archive; return None if it is not that of a log."""
     found = _ARCHIVED.fullmatch(name)
     return Segment(found[1], int(found[2]), int(found[3])) if found else None
@@ -71,7 +71,9 @@ def open_live(path: Path) -> tuple[Segment, BufferedIOBase] | None:
         return None
     head = file.read(_HEAD_BYTES)
     # After a power loss a file may begin with zeros; its later records still count.
-    first_ns = time_of(head) or (os.fstat(file.fileno()).st_ino if len(head) == _HEAD_BYTES else 0)
+    first_ns = record_time_ns(head) or (
+        os.fstat(file.fileno()).st_ino if len(head) == _HEAD_BYTES else 0
+    )
     if not first_ns:
         file.close()
         return None
@@ -85,9 +87,9 @@ def live_segments(pod_directory: Path) -> dict[Segment, LiveFile]:
     Callers list the archive afterwards, so that they miss no file that is archived meanwhile.
     """
     found = {}
-    for container in names(pod_directory):
+    for container in list_directory(pod_directory):
         directory, listed = pod_directory / container, None
-        while listed != (listed := names(directory)):  # again after a rotation in between
+        while listed != (listed := list_directory(directory)):  # again after a rotation in between
             for name in listed:
                 if opened := open_live(directory / name):
                     with opened[1] as file:

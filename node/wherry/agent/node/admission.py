@@ -17,42 +17,46 @@ def admit(
     """Return why the node rejects the pod; None if it admits the pod."""
     active = [p for p in others if p.status.phase not in ("Succeeded", "Failed")]
     if len(active) >= identity.max_pods:
-        return Rejection.of_admission(
+        return Rejection.for_admission(
             "OutOfpods",
             "Node didn't have enough resource: pods, requested: 1, "
             f"used: {len(active)}, capacity: {identity.max_pods}",
         )
     if pod.spec.os.get("name", "linux") != "linux":
         why = "Failed to admit pod as the OS field doesn't match node OS"
-        return Rejection.of_admission("PodOSNotSupported", why)
+        return Rejection.for_admission("PodOSNotSupported", why)
     if any(c.lifecycle.stop_signal for c in (*pod.spec.sidecars, *pod.spec.containers)):
         why = "Pod requires node features that are not available: ContainerStopSignals"
-        return Rejection.of_admission("PodFeatureUnsupported", why)
+        return Rejection.for_admission("PodFeatureUnsupported", why)
     if any(share_host_port(pod, other) for other in active):
-        return _predicate("NodePorts", "didn't have free ports for the requested pod ports")
-    return _fits(pod, node) if node is not None else None
+        return _predicate_rejection(
+            "NodePorts", "didn't have free ports for the requested pod ports"
+        )
+    return _check_node_predicates(pod, node) if node is not None else None
 
 
-def _fits(pod: Pod, node: Node) -> Rejection | None:
+def _check_node_predicates(pod: Pod, node: Node) -> Rejection | None:
     spec = pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
     affine = required is None or required.matches(node.metadata)
     if not (affine and spec.node_selector.items() <= node.metadata.labels.items()):
-        return _predicate("NodeAffinity", "didn't match Pod's node affinity/selector")
+        return _predicate_rejection("NodeAffinity", "didn't match Pod's node affinity/selector")
     for taint in node.spec.taints:
         if taint.effect == "NoExecute" and not any(t.tolerates(taint) for t in spec.tolerations):
-            return _predicate("TaintToleration", "had taints that the pod didn't tolerate")
+            return _predicate_rejection(
+                "TaintToleration", "had taints that the pod didn't tolerate"
+            )
     return None
 
 
-def _predicate(name: str, why: str) -> Rejection:
-    return Rejection.of_admission(name, f"Predicate {name} failed: node(s) {why}")
+def _predicate_rejection(name: str, why: str) -> Rejection:
+    return Rejection.for_admission(name, f"Predicate {name} failed: node(s) {why}")
 
 
 def share_host_port(pod: Pod, other: Pod) -> bool:
     """Tell whether two pods have conflicting `hostPort`s, or hostNetwork ports."""
-    return any(_collide(a, b) for a in _host_ports(pod) for b in _host_ports(other))
+    return any(_ports_conflict(a, b) for a in _host_ports(pod) for b in _host_ports(other))
 
 
 def _host_ports(pod: Pod) -> list[ContainerPort]:
@@ -60,7 +64,7 @@ def _host_ports(pod: Pod) -> list[ContainerPort]:
     return [p for c in containers for p in c.ports if p.host_port or pod.spec.host_network]
 
 
-def _collide(a: ContainerPort, b: ContainerPort) -> bool:
+def _ports_conflict(a: ContainerPort, b: ContainerPort) -> bool:
     addresses = {a.host_ip, b.host_ip}
     return (
         (a.host_port or a.container_port) == (b.host_port or b.container_port)

@@ -19,21 +19,21 @@ from typing import Any, Final, Protocol
 from wherry.agent.images.overlayfs import OverlayCheck
 from wherry.agent.images.puller import ImagePuller, NodeLogins
 from wherry.agent.node.admission import admit
-from wherry.agent.node.heartbeat import Heartbeat
-from wherry.agent.node.host_ports import HostPorts
+from wherry.agent.node.heartbeat import NodeHeartbeat
+from wherry.agent.node.host_ports import HostPortGate
 from wherry.agent.node.objects import NodeIdentity, NodeState, runtime_problem
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
-from wherry.agent.pod.actions import NodeServices
+from wherry.agent.pod.actions import NodeDependencies
 from wherry.agent.pod.checkpoint import Checkpoint, SavedPod
-from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.host import PodHost
-from wherry.agent.pod.isolation.plugin import Isolation
+from wherry.agent.pod.isolation.plugin import IsolationPlugin
 from wherry.agent.pod.pleg import RECONNECT_S, Pleg
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.probe.runner import ProbeRunner
-from wherry.agent.resources.allocatable import Fit, Offer
+from wherry.agent.resources.allocatable import NodeCapacity, ResourceFitPlugin
 from wherry.agent.resources.machine import Machine
 from wherry.agent.runtime.config import DnsSettings, PodRef, pod_ref
 from wherry.agent.runtime.interface import (
@@ -43,7 +43,7 @@ from wherry.agent.runtime.interface import (
     RuntimeRefusedError,
     RuntimeVersion,
 )
-from wherry.agent.spec.resources import NodeSize
+from wherry.agent.spec.resources import CpuAndMemory
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
@@ -68,19 +68,19 @@ class AgentConfig:
     """A node's settings."""
 
     identity: NodeIdentity
-    settings: PodSettings
+    settings: NodePodSettings
     runtime_events: bool = True
 
 
 @dataclass(frozen=True, slots=True)
-class AgentParts:
+class AgentDependencies:
     """The dependencies of an `Agent`, such as runtime and checkpoint; real or simulated."""
 
     runtime: Runtime
     host: PodHost
     probes: ProbeRunner
     machine: Machine
-    offer: Callable[[], Offer]
+    offer: Callable[[], NodeCapacity]
     checkpoint: Checkpoint
     statuses: StatusWriter
     event: Event
@@ -120,7 +120,7 @@ class Agent:
         api: Api,
         clock: Clock,
         rng: Random,
-        parts: AgentParts,
+        parts: AgentDependencies,
         pods: PodSource,
         nodes: Informer[Node],
     ) -> None:
@@ -132,21 +132,26 @@ class Agent:
         self._nodes = nodes
         self._workers: dict[str, PodWorker] = {}
         self._returned: dict[str, Pod] = {}  # by uid: pods that wait for their own removal
-        self._pleg = Pleg(parts.runtime, self._workers, self._orphan, rng)
+        self._pleg = Pleg(parts.runtime, self._workers, self._stop_orphan_pod, rng)
         self._tasks: asyncio.TaskGroup | None = None
         self._node_state: NodeState | None = None
         self._began = clock.monotonic()
         self._overlayfs = OverlayCheck(parts.runtime)
-        self._isolation = Isolation(api, parts.runtime, config.settings)
+        self._isolation = IsolationPlugin(api, parts.runtime, config.settings)
         self.plugins: list[PodPlugin] = [
             self._isolation,
-            Fit(parts.offer, self._node),
-            HostPorts(parts.runtime, self._deleted),
+            ResourceFitPlugin(parts.offer, self._node),
+            HostPortGate(parts.runtime, self._deleted_pods),
         ]
         self.started = asyncio.Event()
         self.shutting_down = False
-        self.heartbeat = Heartbeat(
-            config.identity, api, clock, self._observe, self.node_event, self._node
+        self.heartbeat = NodeHeartbeat(
+            config.identity,
+            api,
+            clock,
+            self._observe_node_state,
+            self.record_node_event,
+            self._node,
         )
 
     @property
@@ -184,7 +189,7 @@ class Agent:
         """Return the node's pods, static and finished ones included, but not deleted ones."""
         return [w.pod for w in self._workers.values() if w.pod is not None]
 
-    def addresses(self) -> list[str]:
+    def pod_ips_in_use(self) -> list[str]:
         """Return the IPs of the pods that have not stopped, even of pods gone from the API."""
         sandboxes = (w.runtime.sandbox for w in self._workers.values() if not w.released.is_set())
         return [ip for sandbox in sandboxes if sandbox is not None for ip in sandbox.ips]
@@ -200,12 +205,12 @@ class Agent:
             and (w.rejection is None or w.runtime.sandboxes)
         ]
 
-    def reject(self, uid: str, rejection: Rejection) -> None:
+    def reject_pod(self, uid: str, rejection: Rejection) -> None:
         """Stop a pod and set its phase to Failed."""
         if worker := self._workers.get(uid):
             worker.reject(rejection)
 
-    async def stopped(self, uid: str) -> None:
+    async def wait_pod_stopped(self, uid: str) -> None:
         """Wait until the pod's containers have stopped and its resources are released."""
         if worker := self._workers.get(uid):
             await worker.released.wait()
@@ -216,11 +221,11 @@ class Agent:
         if worker is not None:
             worker.references_changed()
 
-    async def dns_of(self, pod: Pod) -> DnsSettings:
+    async def pod_dns_settings(self, pod: Pod) -> DnsSettings:
         """Return the resolv.conf that a pod gets on this node."""
         return (await self._services.sandbox_config(pod, 0)).dns
 
-    def find(self, namespace: str, name: str) -> PodWorker | None:
+    def find_worker(self, namespace: str, name: str) -> PodWorker | None:
         """Return the worker of the named pod, or None.
 
         If several match, the newest pod that is still in the API wins.
@@ -228,7 +233,7 @@ class Agent:
         named = [
             w for w in self._workers.values() if w.ref.namespace == namespace and w.ref.name == name
         ]
-        return max(named, key=_youth, default=None)
+        return max(named, key=_worker_creation_key, default=None)
 
     # -- running ----------------------------------------------------------------------------
 
@@ -240,7 +245,7 @@ class Agent:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_LIST_S):
                     await self._pods.synced.wait()
-        self._services = NodeServices(
+        self._services = NodeDependencies(
             runtime=self._parts.runtime,
             runtime_name=version.name,
             host=self._parts.host,
@@ -257,18 +262,18 @@ class Agent:
             container_slots=asyncio.Semaphore(START_SLOTS),
             clock=self._clock,
             rng=self._rng,
-            others=self._promised_but,
+            others=self._reserved_by_other_pods,
             host_dns=self._parts.machine.dns,
         )
         async with asyncio.TaskGroup() as self._tasks:
-            self._adopt(saved)
+            self._start_initial_workers(saved)
             self.started.set()
-            self._tasks.create_task(self._forget_unbound())
+            self._tasks.create_task(self._stop_unlisted_pods())
             if self.config.runtime_events:
                 self._tasks.create_task(self._pleg.follow_events())
             self._tasks.create_task(self._pleg.run())
 
-    def _adopt(self, saved: Mapping[str, SavedPod]) -> None:
+    def _start_initial_workers(self, saved: Mapping[str, SavedPod]) -> None:
         """Start a worker for each pod in the checkpoint (`saved`) and each listed pod.
 
         Pods that were admitted before come first, then the others by age.
@@ -279,10 +284,10 @@ class Agent:
             worker.update(pod)
             if rejection is not None:
                 worker.reject(rejection)
-            if self._pods.synced.is_set() and uid not in listed and not pod.static:
+            if self._pods.synced.is_set() and uid not in listed and not pod.is_static:
                 worker.update(None)
-        for pod in sorted(listed.values(), key=_seniority):
-            self._update(pod)
+        for pod in sorted(listed.values(), key=_admission_order_key):
+            self._update_pod(pod)
 
     async def _wait_for_runtime(self) -> RuntimeVersion:
         """Wait until the container runtime answers, and return its version.
@@ -292,7 +297,7 @@ class Agent:
         said = ""
         while True:
             try:
-                await self._isolation.refresh()
+                await self._isolation.refresh_features()
                 return await self._parts.runtime.version()
             except (UnavailableError, RuntimeRefusedError) as error:
                 if str(error) != said:
@@ -305,19 +310,19 @@ class Agent:
         if self._tasks is None:
             return
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
-            self._remove(old.metadata.uid)
+            self._remove_pod(old.metadata.uid)
         if new is not None:
             just_bound = self._pods.synced.is_set() and new.metadata.uid not in self._workers
-            self._update(new)
-            if just_bound and not new.static and new.status.start_time is None:
+            self._update_pod(new)
+            if just_bound and not new.is_static and new.status.start_time is None:
                 self._workers[new.metadata.uid].cache.assume_empty()
 
-    def _remove(self, uid: str) -> None:
+    def _remove_pod(self, uid: str) -> None:
         self._returned.pop(uid, None)
         if worker := self._workers.get(uid):
             worker.update(None)
 
-    def _update(self, pod: Pod) -> None:
+    def _update_pod(self, pod: Pod) -> None:
         """Pass a pod to its worker, and start the worker if there is none.
 
         A restore brings a deleted or terminating pod back with its uid. A worker cannot undo a
@@ -329,7 +334,9 @@ class Agent:
             new = pod.status.phase in ("", "Pending") and pod.status.start_time is None
             if new and (rejection := self._admit(pod)):
                 why = rejection.event or rejection.message
-                PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
+                PodEvents(worker.ref, self._parts.event).record_pod_event(
+                    "Warning", rejection.reason, why
+                )
                 worker.reject(rejection)
         elif worker.pod is None or (worker.pod.metadata.deleting and not pod.metadata.deleting):
             worker.update(None)
@@ -344,18 +351,18 @@ class Agent:
             rejection = rejection or plugin.admit(pod, others)
         return rejection
 
-    def _deleted(self) -> list[Pod]:
-        return [w.deleted for w in self._workers.values() if w.deleted is not None]
+    def _deleted_pods(self) -> list[Pod]:
+        return [w.deleted_pod for w in self._workers.values() if w.deleted_pod is not None]
 
-    def _promised_but(self, uid: str) -> NodeSize:
+    def _reserved_by_other_pods(self, uid: str) -> CpuAndMemory:
         """Return the sum of the resources reserved by the node's pods, except pod `uid`."""
-        others = (w.promised for known, w in self._workers.items() if known != uid)
-        return sum(others, NodeSize())
+        others = (w.reserved_resources for known, w in self._workers.items() if known != uid)
+        return sum(others, CpuAndMemory())
 
     def _new_worker(self, ref: PodRef) -> PodWorker:
         if self._tasks is None:
             raise RuntimeError("Agent.run() is not running")
-        worker = self._workers[ref.uid] = PodWorker(ref, self._services, self._seen)
+        worker = self._workers[ref.uid] = PodWorker(ref, self._services, self._on_pod_observed)
         self._tasks.create_task(self._run_worker(worker), name=f"pod {ref.namespace}/{ref.name}")
         return worker
 
@@ -366,24 +373,24 @@ class Agent:
         for other in self._workers.values():
             other.other_pod_removed()
         if (returned := self._returned.pop(worker.ref.uid, None)) is not None:
-            self._update(returned)
+            self._update_pod(returned)
 
-    async def _forget_unbound(self) -> None:
+    async def _stop_unlisted_pods(self) -> None:
         """Stop the checkpointed pods that are missing from the API server's first pod list."""
         await self._pods.synced.wait()
         bound = {p.metadata.uid for p in self._pods.values()}
         for uid, worker in list(self._workers.items()):
-            if uid not in bound and not (worker.pod is not None and worker.pod.static):
+            if uid not in bound and not (worker.pod is not None and worker.pod.is_static):
                 worker.update(None)
         self._pleg.relist.set()
 
     # -- the runtime --------------------------------------------------------------------------
 
-    def _seen(self, runtime: RuntimePod) -> None:
+    def _on_pod_observed(self, runtime: RuntimePod) -> None:
         self._parts.host.link_logs(runtime)
-        self._pleg.seen(runtime)
+        self._pleg.record_baseline(runtime)
 
-    def _orphan(self, ref: PodRef) -> None:
+    def _stop_orphan_pod(self, ref: PodRef) -> None:
         if (
             self._pods.synced.is_set()
         ):  # the pod is gone from the API, so no worker stops its sandbox
@@ -395,13 +402,13 @@ class Agent:
     def _node(self) -> Node | None:
         return self._nodes.get(self.name)
 
-    async def _observe(self) -> NodeState:
+    async def _observe_node_state(self) -> NodeState:
         """Collect the data for the Node's status, even if the container runtime does not answer."""
         runtime, machine = self._parts.runtime, self._parts.machine
         try:
             health, version = await runtime.health(), await runtime.version()
             images = await runtime.list_images()
-            await self._isolation.refresh()
+            await self._isolation.refresh_features()
             overlayfs_problem = await self._overlayfs.problem()
         except (UnavailableError, RuntimeRefusedError) as error:
             overlayfs_problem = ""
@@ -435,16 +442,16 @@ class Agent:
         starting = self._clock.monotonic() - self._began < SETTLE_S
         return None if starting and not health.runtime_message else runtime_problem(health)
 
-    def node_event(self, type_: str, reason: str, message: str) -> None:
+    def record_node_event(self, type_: str, reason: str, message: str) -> None:
         """Record an event about the Node."""
         ref: dict[str, Any] = {"kind": "Node", "name": self.name, "uid": self.name}
         self._parts.event(ref, type_, reason, message)
 
 
-def _seniority(pod: Pod) -> tuple[bool, str]:
+def _admission_order_key(pod: Pod) -> tuple[bool, str]:
     return pod.status.start_time is None, pod.metadata.creation_timestamp or ""
 
 
-def _youth(worker: PodWorker) -> tuple[bool, str]:
+def _worker_creation_key(worker: PodWorker) -> tuple[bool, str]:
     meta = worker.pod.metadata if worker.pod is not None else None
     return meta is not None, (meta.creation_timestamp or "") if meta is not None else ""

@@ -1,6 +1,6 @@
 """Keeps Node objects, their status and their Leases up to date.
 
-One `Heartbeats` serves every node of a process, each on its own ticks: every 10 s the Lease is
+One `HeartbeatScheduler` serves every node of a process, each on its own ticks: every 10 s the Lease is
 renewed and the status computed. The status is written if it has changed or is 5 minutes old.
 
 An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
@@ -20,17 +20,17 @@ from wherry.agent.node.objects import (
     LEASE_NAMESPACE,
     NodeIdentity,
     NodeState,
-    label_record,
     labels_to_set,
     lease_renewal,
-    meaning,
     new_lease,
     new_node,
     node_annotations,
     node_status,
+    owned_labels_annotation,
     same_conditions,
+    without_heartbeat_times,
 )
-from wherry.agent.resources.allocatable import advertised
+from wherry.agent.resources.allocatable import extended_allocatable_patch
 from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import (
@@ -58,7 +58,7 @@ calls."""
 Observe = Callable[[], Awaitable[NodeState]]
 
 
-class Heartbeat:
+class NodeHeartbeat:
     """One node's registration and heartbeat.
 
     Args:
@@ -94,7 +94,7 @@ class Heartbeat:
         self._deleted = False
         self.registered = asyncio.Event()
 
-    async def beat(self) -> None:
+    async def send_heartbeat(self) -> None:
         """Register if need be, renew the Lease, report the status if it is due."""
         state = await self._observe()
         watched = self._current()
@@ -107,8 +107,8 @@ class Heartbeat:
                 return
             watched = None
         try:
-            await self._renew()  # first: a status that is refused must not cost the Lease
-            await self._report(state, _newer(watched, self._node))
+            await self._renew_lease()  # first: a status that is refused must not cost the Lease
+            await self._report_status(state, _newer_node(watched, self._node))
         except NotFoundError:  # the Node, or only its Lease
             self._outdated, self._leased = True, False
             raise
@@ -126,7 +126,7 @@ class Heartbeat:
         except NotFoundError:
             said, self._deleted = self._deleted, True
             if not said:
-                log.warning("%s", self.problem())
+                log.warning("%s", self.health_problem())
             return False
         self._node = msgspec.json.decode(raw, type=Node)
         if self._deleted or self._node.metadata.uid != uid:
@@ -134,7 +134,7 @@ class Heartbeat:
         self._outdated = self._deleted = False
         return True
 
-    def problem(self) -> str | None:
+    def health_problem(self) -> str | None:
         """Return a health message with cause and remedy if the Node was deleted; otherwise None."""
         if not self._deleted:
             return None
@@ -150,12 +150,12 @@ class Heartbeat:
             raw = await self._api.create(NODE, orjson.dumps(new_node(self.identity, state, now)))
             log.info("registered node %s", name)
         except AlreadyExistsError:
-            raw = await self._relabel(state)
+            raw = await self._patch_node_labels(state)
         self._node = msgspec.json.decode(raw, type=Node)
         self._event("Normal", "Starting", "Starting kubelet.")
         self.registered.set()
 
-    async def _relabel(self, state: NodeState) -> bytes:
+    async def _patch_node_labels(self, state: NodeState) -> bytes:
         """Patch this agent's labels and annotations onto the existing Node; return its JSON.
 
         If setting the labels is forbidden, only the annotations are patched.
@@ -166,7 +166,7 @@ class Heartbeat:
         wanted = labels_to_set(self.identity, state.info, known)
         labels = {
             "metadata": {
-                "annotations": meta["annotations"] | label_record(self.identity),
+                "annotations": meta["annotations"] | owned_labels_annotation(self.identity),
                 "labels": wanted,
             }
         }
@@ -176,13 +176,13 @@ class Heartbeat:
             log.warning("labels of node %s not set: %s; use kubectl label node", name, error)
             return await self._api.patch(NODE, name, orjson.dumps({"metadata": meta}))
 
-    async def _report(self, state: NodeState, node: Node | None) -> None:
+    async def _report_status(self, state: NodeState, node: Node | None) -> None:
         now = self._clock.now()
         before = node.status.conditions if node is not None else []
         status = node_status(self.identity, state, before, now)
         if node is not None:
-            status["allocatable"] = advertised(node) | status["allocatable"]
-        changed = meaning(status) != self._written
+            status["allocatable"] = extended_allocatable_patch(node) | status["allocatable"]
+        changed = without_heartbeat_times(status) != self._written
         overruled = not same_conditions(status["conditions"], before)
         if not (changed or overruled) and self._clock.monotonic() - self._written_at < REPORT_S:
             return
@@ -193,13 +193,13 @@ class Heartbeat:
             NODE, self.identity.name, orjson.dumps(patch), subresource="status"
         )
         self._node = msgspec.json.decode(raw, type=Node)
-        self._written, self._written_at = meaning(status), self._clock.monotonic()
-        if _ready(self._node) != self._was_ready:
-            self._was_ready = _ready(self._node)
+        self._written, self._written_at = without_heartbeat_times(status), self._clock.monotonic()
+        if _is_node_ready(self._node) != self._was_ready:
+            self._was_ready = _is_node_ready(self._node)
             reason = "NodeReady" if self._was_ready else "NodeNotReady"
             self._event("Normal", reason, f"Node {self.identity.name} status is now: {reason}")
 
-    async def _renew(self) -> None:
+    async def _renew_lease(self) -> None:
         now, name = self._clock.now(), self.identity.name
         if self._leased:
             body = orjson.dumps({"spec": lease_renewal(now)})
@@ -215,22 +215,22 @@ class Heartbeat:
         self._leased = True
 
 
-def _newer(one: Node | None, other: Node | None) -> Node | None:
+def _newer_node(one: Node | None, other: Node | None) -> Node | None:
     """Return the copy of a Node with the higher `resourceVersion`, ignoring a None."""
     if one is None or other is None:
         return one or other
     return max(one, other, key=lambda n: int(n.metadata.resource_version or 0))
 
 
-def _ready(node: Node | None) -> bool:
+def _is_node_ready(node: Node | None) -> bool:
     conditions = node.status.conditions if node is not None else []
     return any(c.type == "Ready" and c.status == "True" for c in conditions)
 
 
-class Heartbeats:
+class HeartbeatScheduler:
     """Schedules the heartbeats of all nodes of a process, spread over the interval."""
 
-    def __init__(self, nodes: Sequence[Heartbeat], rng: Random) -> None:
+    def __init__(self, nodes: Sequence[NodeHeartbeat], rng: Random) -> None:
         self._nodes = {n.identity.name: n for n in nodes}
         self._rng = rng
         self._queue = WorkQueue(rng)
@@ -242,9 +242,9 @@ class Heartbeats:
             self._queue.add(name)
         async with asyncio.TaskGroup() as tasks:
             for _ in range(min(WORKERS, len(self._nodes))):
-                tasks.create_task(self._work())
+                tasks.create_task(self._run_worker())
 
-    def add(self, node: Heartbeat) -> None:
+    def add(self, node: NodeHeartbeat) -> None:
         """Resume the heartbeats of a node that `remove` took out, with the first one at once."""
         self._nodes[node.identity.name] = node
         self._queue.add(node.identity.name)
@@ -253,7 +253,7 @@ class Heartbeats:
         """Stop sending heartbeats for the node `name`."""
         del self._nodes[name]
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         while True:
             name = await self._queue.get()
             if name not in self._nodes:
@@ -261,8 +261,8 @@ class Heartbeats:
                 continue
             delay_s = TICK_S * (0.95 + 0.1 * self._rng.random())
             try:
-                await self._nodes[name].beat()
-                self._succeeded(name)
+                await self._nodes[name].send_heartbeat()
+                self._record_success(name)
             except ConflictError as error:  # a controller wrote the Node: look again
                 delay_s = RETRY_S * self._rng.random()
                 log.debug("heartbeat of node %s: %s", name, error)
@@ -278,7 +278,7 @@ class Heartbeats:
                 delay_s += -(asyncio.get_running_loop().time() + delay_s) % GRID_S
             self._queue.add_after(name, delay_s)
 
-    def _succeeded(self, name: str) -> None:
+    def _record_success(self, name: str) -> None:
         if name in self._silent:
             self._silent.remove(name)
             log.info("heartbeat of node %s: works again", name)

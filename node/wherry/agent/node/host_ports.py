@@ -14,7 +14,7 @@ from wherry.agent.runtime.interface import Runtime
 from wherry.agent.spec.views import Pod
 
 
-class HostPorts(PodPlugin):
+class HostPortGate(PodPlugin):
     """Holds a new pod back while a deleted one still has its host port.
 
     `deleted` returns the pods that are gone from the API, and not yet from the node.

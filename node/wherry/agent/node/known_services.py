@@ -15,7 +15,7 @@ FIRST_ANSWER_S: Final = 3.0
 """How long to wait, once, for the first list before the checkpoint is used."""
 
 
-class KnownServices:
+class ServiceCache:
     """All Services, from the informer or, until its first list, from the checkpoint."""
 
     def __init__(self, informer: Informer[Service], checkpoint: Checkpoint) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.resources.allocatable import Offer, quantities
+from wherry.agent.resources.allocatable import NodeCapacity, format_quantities
 from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.runtime.interface import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
 from wherry.api import Json, local_path, version
@@ -50,7 +50,7 @@ class NodeState:
     """The observed state from which the Node's status is rendered."""
 
     info: MachineInfo
-    offer: Offer
+    offer: NodeCapacity
     version: RuntimeVersion
     health: RuntimeHealth
     images: Sequence[Image] = ()
@@ -72,7 +72,7 @@ def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
     }
 
 
-def label_record(identity: NodeIdentity) -> dict[str, str]:
+def owned_labels_annotation(identity: NodeIdentity) -> dict[str, str]:
     """Return the annotation that records which Node labels were set from the agent's flags.
 
     `labels_to_set` reads it at the agent's next start.
@@ -109,7 +109,7 @@ def new_node(identity: NodeIdentity, state: NodeState, now: float) -> Json:
         "metadata": {
             "name": identity.name,
             "labels": node_labels(identity, state.info),
-            "annotations": node_annotations(identity) | label_record(identity),
+            "annotations": node_annotations(identity) | owned_labels_annotation(identity),
         },
         "spec": {},
         "status": node_status(identity, state, (), now),
@@ -126,8 +126,8 @@ def node_status(
     info = state.info
     pods = {"pods": str(identity.max_pods)}
     return {
-        "capacity": quantities(state.offer.capacity) | pods,
-        "allocatable": quantities(state.offer.allocatable) | pods,
+        "capacity": format_quantities(state.offer.capacity) | pods,
+        "allocatable": format_quantities(state.offer.allocatable) | pods,
         "conditions": node_conditions(state, before, now),
         "addresses": [
             *({"type": "InternalIP", "address": ip} for ip in identity.ips),
@@ -147,12 +147,12 @@ def node_status(
             "operatingSystem": info.operating_system,
             "architecture": info.architecture,
         },
-        "images": _images(state.images),
-        **_features(state.features),
+        "images": _image_statuses(state.images),
+        **_feature_fields(state.features),
     }
 
 
-def _features(features: RuntimeFeatures) -> Json:
+def _feature_fields(features: RuntimeFeatures) -> Json:
     handlers = [
         {
             "name": name,
@@ -169,7 +169,7 @@ def _features(features: RuntimeFeatures) -> Json:
     }
 
 
-def _images(images: Sequence[Image]) -> list[Json]:
+def _image_statuses(images: Sequence[Image]) -> list[Json]:
     largest = sorted(images, key=lambda i: (-i.size_bytes, i.id))[:MAX_IMAGES]
     return [
         {"names": [*i.digests, *i.tags], "sizeBytes": i.size_bytes}
@@ -204,22 +204,22 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
     )
     known = {c.type: c for c in before}
     conditions = [
-        _condition(kind, kind in under, *(yes if kind in under else no), known=known, now=now)
+        _build_condition(kind, kind in under, *(yes if kind in under else no), known=known, now=now)
         for kind, yes, no in pressures
     ]
-    trouble = "node is shutting down" if state.shutting_down else not_ready(state.health)
+    trouble = "node is shutting down" if state.shutting_down else not_ready_message(state.health)
     trouble = trouble or state.overlayfs_problem
     words = (
         ("KubeletNotReady", trouble)
         if trouble
         else ("KubeletReady", "kubelet is posting ready status")
     )
-    conditions.append(_condition("Ready", not trouble, *words, known=known, now=now))
+    conditions.append(_build_condition("Ready", not trouble, *words, known=known, now=now))
     ours = {c["type"] for c in conditions}
-    return conditions + [_foreign(c) for c in known.values() if c.type not in ours]
+    return conditions + [_foreign_condition_json(c) for c in known.values() if c.type not in ours]
 
 
-def _foreign(condition: Condition) -> Json:
+def _foreign_condition_json(condition: Condition) -> Json:
     """Return the JSON of a Node condition that another component owns (NetworkUnavailable)."""
     fields = {
         "type": condition.type,
@@ -243,7 +243,7 @@ def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> boo
     }
 
 
-def not_ready(health: RuntimeHealth) -> str:
+def not_ready_message(health: RuntimeHealth) -> str:
     """Return the message of Ready=False for the runtime; "" if the runtime is ready."""
     parts = []
     if health.runtime_message:
@@ -282,7 +282,7 @@ def pressure_problem(pressures: Iterable[str]) -> str | None:
     )
 
 
-def _condition(
+def _build_condition(
     kind: str,
     holds: bool,  # noqa: FBT001
     reason: str,
@@ -302,7 +302,7 @@ def _condition(
     }
 
 
-def meaning(status: Json) -> Json:
+def without_heartbeat_times(status: Json) -> Json:
     """Return a Node status without `lastHeartbeatTime`, to detect changes worth a write."""
     conditions = [
         {k: v for k, v in c.items() if k != "lastHeartbeatTime"} for c in status["conditions"]

@@ -12,13 +12,13 @@ from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.volumes import Volumes
 from wherry.api.errors import WherryError
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0
 
 
-class Orphans:
+class OrphanCleaner:
     """Removes the cgroups and files that deleted pods have left on the node.
 
     `alive` returns the known pods by uid; until `synced` is set, no pod is an orphan.
@@ -45,14 +45,14 @@ class Orphans:
     async def run(self) -> None:
         """Clean up after deleted pods every minute, until cancelled."""
         await self._synced.wait()
-        trouble = Trouble(log, "cleanup of orphaned pods works again")
+        trouble = FailureLogger(log, "cleanup of orphaned pods works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.sweep()
-                trouble.succeeded()
+                trouble.record_success()
             except (WherryError, OSError) as error:
-                trouble.failed(f"orphans: {error}; retrying every {PERIOD_S:.0f} s")
+                trouble.record_failure(f"orphans: {error}; retrying every {PERIOD_S:.0f} s")
 
     async def sweep(self) -> None:
         """Remove the cgroups, logs, directories and checkpoint files of pods that are gone.
@@ -64,7 +64,7 @@ class Orphans:
         await self._cgroups.sweep(lambda: contained.union(self._alive()))
         await self._checkpoint.prune(lambda: self._alive().values())
         failures = []
-        for uid in await asyncio.to_thread(self._volumes.pods):
+        for uid in await asyncio.to_thread(self._volumes.pod_uids):
             if uid not in contained and uid not in self._alive():
                 try:
                     await self._cgroups.remove(uid)

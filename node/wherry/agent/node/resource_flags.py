@@ -12,10 +12,10 @@ import click
 
 from wherry.agent.logs.archive import ArchivePolicy
 from wherry.agent.node.eviction.evictor import EvictionPolicy
-from wherry.agent.node.eviction.garbage import ImagePolicy
-from wherry.agent.node.eviction.thresholds import DEFAULTS, Amount, Threshold
+from wherry.agent.node.eviction.garbage import ImageGcPolicy
+from wherry.agent.node.eviction.thresholds import DEFAULTS, Threshold, ThresholdValue
 from wherry.agent.node.resources import ResourceSettings
-from wherry.agent.spec.resources import STORAGE, amount
+from wherry.agent.spec.resources import STORAGE, parse_amount
 from wherry.api.duration import parse_duration
 from wherry.api.errors import InvalidQuantityError
 
@@ -69,7 +69,7 @@ class ResourceFlags:
     )
     log_archive_max_age: Annotated[str, "How long such logs are kept."] = "168h"
 
-    def settings(self) -> ResourceSettings:
+    def parse_settings(self) -> ResourceSettings:
         """Parse the flags.
 
         Raises:
@@ -78,57 +78,61 @@ class ResourceFlags:
         if self.image_gc_low_threshold > self.image_gc_high_threshold:
             raise click.BadParameter("--image-gc-low-threshold: must not be above the high one")
         return ResourceSettings(
-            system_reserved=self._read("system_reserved", _reservations),
-            kube_reserved=self._read("kube_reserved", _reservations),
+            system_reserved=self._parse_flag("system_reserved", _parse_reservations),
+            kube_reserved=self._parse_flag("kube_reserved", _parse_reservations),
             pod_pids=max(self.pod_max_pids, 0),
             oom_group=not self.single_process_oom_kill,
             eviction=EvictionPolicy(
-                self._thresholds(),
-                self._read("eviction_pressure_transition_period", _seconds),
+                self._parse_thresholds(),
+                self._parse_flag("eviction_pressure_transition_period", _parse_seconds),
                 self.eviction_max_pod_grace_period,
             ),
-            images=ImagePolicy(
+            images=ImageGcPolicy(
                 self.image_gc_high_threshold,
                 self.image_gc_low_threshold,
-                self._read("minimum_image_ttl_duration", _seconds),
-                self._read("image_maximum_gc_age", _seconds),
+                self._parse_flag("minimum_image_ttl_duration", _parse_seconds),
+                self._parse_flag("image_maximum_gc_age", _parse_seconds),
             ),
-            log_bytes=self._read("container_log_max_size", _quantity),
+            log_bytes=self._parse_flag("container_log_max_size", _parse_quantity),
             log_files=self.container_log_max_files,
             log_archive=ArchivePolicy(
-                self._read("log_archive_max_size", _quantity),
-                self._read("log_archive_max_age", _seconds),
+                self._parse_flag("log_archive_max_size", _parse_quantity),
+                self._parse_flag("log_archive_max_age", _parse_seconds),
             ),
         )
 
-    def _thresholds(self) -> tuple[Threshold, ...]:
+    def _parse_thresholds(self) -> tuple[Threshold, ...]:
         given = self.eviction_hard is not None
-        hard = self._signals("eviction_hard", "<", _amount) if given else DEFAULTS
-        soft = self._signals("eviction_soft", "<", _amount)
-        grace = self._signals("eviction_soft_grace_period", "=", _seconds)
-        reclaim = self._signals("eviction_minimum_reclaim", "=", _amount)
+        hard = (
+            self._parse_signal_flag("eviction_hard", "<", _parse_threshold_value)
+            if given
+            else DEFAULTS
+        )
+        soft = self._parse_signal_flag("eviction_soft", "<", _parse_threshold_value)
+        grace = self._parse_signal_flag("eviction_soft_grace_period", "=", _parse_seconds)
+        reclaim = self._parse_signal_flag("eviction_minimum_reclaim", "=", _parse_threshold_value)
         if missing := sorted(soft.keys() - grace.keys()):
             raise click.BadParameter(f"--eviction-soft-grace-period: none for {missing[0]}")
         return tuple(
-            Threshold(signal, least, grace_s.get(signal), reclaim.get(signal, Amount()))
+            Threshold(signal, least, grace_s.get(signal), reclaim.get(signal, ThresholdValue()))
             for amounts, grace_s in ((hard, dict[str, float]()), (soft, grace))
             for signal, least in amounts.items()
             if least.percent not in (0, 100)  # the kubelet's two ways to switch one off
         )
 
-    def _signals(self, flag: str, sign: str, parse: Callable[[str], T]) -> dict[str, T]:
-        return self._read(
-            flag, lambda text: {k: parse(v) for k, v in _pairs(text, sign, DEFAULTS).items()}
+    def _parse_signal_flag(self, flag: str, sign: str, parse: Callable[[str], T]) -> dict[str, T]:
+        return self._parse_flag(
+            flag, lambda text: {k: parse(v) for k, v in _parse_pairs(text, sign, DEFAULTS).items()}
         )
 
-    def _read(self, flag: str, parse: Callable[[str], T]) -> T:
+    def _parse_flag(self, flag: str, parse: Callable[[str], T]) -> T:
         try:
             return parse(getattr(self, flag))
         except (ValueError, InvalidQuantityError) as error:
             raise click.BadParameter(f"--{flag.replace('_', '-')}: {error}") from error
 
 
-def _pairs(text: str, sign: str, names: Collection[str]) -> dict[str, str]:
+def _parse_pairs(text: str, sign: str, names: Collection[str]) -> dict[str, str]:
     found = {}
     for part in filter(str.strip, text.split(",")):
         name, _, value = map(str.strip, part.partition(sign))
@@ -138,25 +142,27 @@ def _pairs(text: str, sign: str, names: Collection[str]) -> dict[str, str]:
     return found
 
 
-def _reservations(text: str) -> Counter[str]:
-    return Counter({k: _quantity(v, k) for k, v in _pairs(text, "=", _RESERVABLE).items()})
+def _parse_reservations(text: str) -> Counter[str]:
+    return Counter(
+        {k: _parse_quantity(v, k) for k, v in _parse_pairs(text, "=", _RESERVABLE).items()}
+    )
 
 
-def _quantity(text: str, resource: str = "") -> int:
-    if (value := amount(resource, text)) < 0:
+def _parse_quantity(text: str, resource: str = "") -> int:
+    if (value := parse_amount(resource, text)) < 0:
         raise ValueError(f"{text} is negative")
     return value
 
 
-def _seconds(text: str) -> float:
+def _parse_seconds(text: str) -> float:
     if (value := parse_duration(text)) < 0:
         raise ValueError(f"{text} is negative")
     return value
 
 
-def _amount(text: str) -> Amount:
+def _parse_threshold_value(text: str) -> ThresholdValue:
     if not text.endswith("%"):
-        return Amount(_quantity(text))
+        return ThresholdValue(_parse_quantity(text))
     if not 0 <= (percent := float(text[:-1])) <= 100:
         raise ValueError(f"{text} is not between 0% and 100%")
-    return Amount(percent=percent)
+    return ThresholdValue(percent=percent)

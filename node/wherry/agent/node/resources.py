@@ -8,15 +8,15 @@ from pathlib import Path
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
-from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
+from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
 from wherry.agent.plugins.events import Event
-from wherry.agent.resources.allocatable import Offer, machine_offer
+from wherry.agent.resources.allocatable import NodeCapacity, machine_capacity
 from wherry.agent.resources.cgroups.values import NodeLimits
 from wherry.agent.resources.devices.allocator import DeviceAllocator
 from wherry.agent.resources.machine import Machine, MachineInfo
 from wherry.agent.runtime.log_files import MAX_LOG_BYTES, MAX_LOG_FILES, LogFiles, LogRotator
 from wherry.agent.spec.resources import STORAGE
-from wherry.agent.stats.inspector import LinuxInspector
+from wherry.agent.stats.inspector import LinuxStatsInspector
 from wherry.agent.storage.node_storage import NodeStorage
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
@@ -32,22 +32,22 @@ class ResourceSettings:
     pod_pids: int = 0
     oom_group: bool = True
     eviction: EvictionPolicy = field(default_factory=EvictionPolicy)
-    images: ImagePolicy = field(default_factory=ImagePolicy)
+    images: ImageGcPolicy = field(default_factory=ImageGcPolicy)
     log_bytes: int = MAX_LOG_BYTES
     log_files: int = MAX_LOG_FILES
     log_archive: ArchivePolicy = field(default_factory=ArchivePolicy)
 
-    def offer(self, info: MachineInfo) -> Offer:
+    def capacity_and_allocatable(self, info: MachineInfo) -> NodeCapacity:
         """Return the node's capacity and allocatable.
 
         Allocatable is the capacity minus the reservations and the hard eviction thresholds.
         """
         withheld = self.system_reserved + self.kube_reserved
-        withheld["memory"] += self.eviction.hard("memory.available", info.memory_bytes)
-        withheld[STORAGE] += self.eviction.hard("nodefs.available", info.disk_bytes)
-        return machine_offer(info, withheld)
+        withheld["memory"] += self.eviction.hard_threshold("memory.available", info.memory_bytes)
+        withheld[STORAGE] += self.eviction.hard_threshold("nodefs.available", info.disk_bytes)
+        return machine_capacity(info, withheld)
 
-    def limits(self, machine: Machine) -> NodeLimits:
+    def kubepods_limits(self, machine: Machine) -> NodeLimits:
         """Return the limits of the `kubepods` cgroup: capacity minus the reservations.
 
         Eviction thresholds are not subtracted, so that eviction comes before OOM kills.
@@ -56,7 +56,7 @@ class ResourceSettings:
             ConfigError: the reservations leave nothing.
         """
         info, reserved = machine.info(), self.system_reserved + self.kube_reserved
-        left = {**machine_offer(info, reserved).allocatable}
+        left = {**machine_capacity(info, reserved).allocatable}
         left["pid"] = machine.pids().capacity - reserved["pid"]
         for name in reserved:
             if left[name] <= 0:
@@ -90,8 +90,10 @@ class NodeResources:
         pods = agent.config.settings
         self.log_root = Path(pods.log_root)
         runtime, logs = agent.runtime, LogFiles(self.log_root)
-        logs.adopt(root / "logs")
-        self.inspector = LinuxInspector(runtime, pods.cgroup_root, logs, storage.volumes, clock)
+        logs.link_former_directories(root / "logs")
+        self.inspector = LinuxStatsInspector(
+            runtime, pods.cgroup_root, logs, storage.volumes, clock
+        )
         self._rotator = LogRotator(runtime, logs, clock, settings.log_bytes, settings.log_files)
         self._garbage = GarbageCollector(settings.images, agent, self.inspector, clock)
         self._evictor = Evictor(
@@ -101,10 +103,13 @@ class NodeResources:
         self._devices = DeviceAllocator(sockets, root / "devices.json")
         agent.plugins += [self._evictor, self._devices]
 
-    def offer(self) -> Offer:
+    def resource_status(self) -> NodeCapacity:
         """Return capacity, allocatable and pressures for the Node's status, devices included."""
-        own, plugins = self.settings.offer(self._machine.info()), self._devices.registry.plugins
-        return Offer(
+        own, plugins = (
+            self.settings.capacity_and_allocatable(self._machine.info()),
+            self._devices.registry.plugins,
+        )
+        return NodeCapacity(
             {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},
             {**own.allocatable, **{name: len(p.healthy) for name, p in plugins.items()}},
             self.pressures,
@@ -120,8 +125,8 @@ class NodeResources:
         async with asyncio.TaskGroup() as tasks:
             for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
-            tasks.create_task(keep_running(self._keep_archive), name="LogArchive")
+            tasks.create_task(keep_running(self._run_log_archive), name="LogArchive")
 
-    async def _keep_archive(self) -> None:
+    async def _run_log_archive(self) -> None:
         await self._agent.started.wait()
         await self.archive.run(self._agent.pods)

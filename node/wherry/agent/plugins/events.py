@@ -16,7 +16,7 @@ class PodEvents:
         self._ref = ref
         self._record = record
 
-    def pod(self, type_: str, reason: str, message: str, path: str = "") -> None:
+    def record_pod_event(self, type_: str, reason: str, message: str, path: str = "") -> None:
         """Record an event; `path` is the event's `fieldPath`."""
         ref = {
             "apiVersion": "v1",
@@ -28,14 +28,19 @@ class PodEvents:
         }
         self._record(ref, type_, reason, message)
 
-    def container(
+    def record_container_event(
         self, pod: Pod, container: Container, type_: str, reason: str, message: str
     ) -> None:
         """Record an event about a container."""
-        self.pod(type_, reason, message, f"spec.{_field(pod, container)}{{{container.name}}}")
+        self.record_pod_event(
+            type_,
+            reason,
+            message,
+            f"spec.{_container_list_field(pod, container)}{{{container.name}}}",
+        )
 
 
-def _field(pod: Pod, container: Container) -> str:
+def _container_list_field(pod: Pod, container: Container) -> str:
     """Return the field of the pod's spec that lists the container."""
     if any(c.name == container.name for c in pod.spec.init_containers):
         return "initContainers"

@@ -4,7 +4,7 @@
     admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
 
 The agent may die between any two calls. A plugin therefore records on disk each step to undo, and
-it expects `edits` and `release` for pods that an earlier agent prepared.
+it expects `container_edits` and `release` for pods that an earlier agent prepared.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,7 +36,7 @@ class Rejection:
     """The text of its Event, where that is not `message`."""
 
     @classmethod
-    def of_admission(cls, reason: str, why: str) -> "Rejection":
+    def for_admission(cls, reason: str, why: str) -> "Rejection":
         """Return the refusal of a new pod, in the kubelet's words."""
         return cls(reason, f"Pod was rejected: {why}", event=why)
 
@@ -120,7 +120,7 @@ class PodPlugin:
             StartError: no container may start yet.
         """
 
-    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+    async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Return the plugin's additions to a container that is about to be created.
 
         Raises:

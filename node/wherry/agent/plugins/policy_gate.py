@@ -13,7 +13,13 @@ from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod
 from wherry.host.file import DiskFile
-from wherry.host.policy_request import CHECKPOINT, ENFORCED, SOCKET, PolicyRequest, identity
+from wherry.host.policy_request import (
+    CHECKPOINT,
+    ENFORCED,
+    SOCKET,
+    PolicyRequest,
+    build_pod_identity,
+)
 
 CONNECT_S: Final = 10.0
 """How long a pod waits for a proxy that is starting."""
@@ -51,7 +57,7 @@ class PolicyGate(PodPlugin):
         if spec.host_network or self._enforced.get(meta.uid) == sandbox.id:
             return
         ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)
-        new = identity(meta, self._node, sandbox.ips, ports)
+        new = build_pod_identity(meta, self._node, sandbox.ips, ports)
         try:
             reader, writer = await self._connect()
             with closing(writer):

@@ -46,7 +46,7 @@ def render(annotations: Mapping[str, str], version: int) -> str:
     leaving = [
         f"{envoy} -j RETURN",
         "-o lo -j RETURN",
-        *(f"{match} -j RETURN" for match in _excluded(annotations, version)),
+        *(f"{match} -j RETURN" for match in _exclusion_rules(annotations, version)),
         f"-p tcp -j REDIRECT --to-ports {mesh.OUTBOUND_PORT}",
     ]
     rules = [f"-A OUTPUT {rule}" for rule in leaving]
@@ -56,12 +56,12 @@ def render(annotations: Mapping[str, str], version: int) -> str:
     return "\n".join(["*nat", *rules, "COMMIT", ""])
 
 
-def _excluded(annotations: Mapping[str, str], version: int) -> Iterator[str]:
-    for port in _items(annotations, _EXCLUDED_PORTS):
+def _exclusion_rules(annotations: Mapping[str, str], version: int) -> Iterator[str]:
+    for port in _split_annotation(annotations, _EXCLUDED_PORTS):
         if not re.fullmatch("[0-9]{1,5}", port) or not 0 < int(port) < 65536:
             raise ValueError(f"{_EXCLUDED_PORTS}: {port!r} is not a port")
         yield f"-p tcp --dport {int(port)}"
-    for text in _items(annotations, _EXCLUDED_RANGES):
+    for text in _split_annotation(annotations, _EXCLUDED_RANGES):
         try:
             if "%" in text:  # Python takes any text as the zone of an IPv6 address
                 raise ValueError(text)  # noqa: TRY301
@@ -72,5 +72,5 @@ def _excluded(annotations: Mapping[str, str], version: int) -> Iterator[str]:
             yield f"-d {network}"
 
 
-def _items(annotations: Mapping[str, str], key: str) -> list[str]:
+def _split_annotation(annotations: Mapping[str, str], key: str) -> list[str]:
     return [item for part in annotations.get(key, "").split(",") if (item := part.strip())]

@@ -32,7 +32,7 @@ _HAS_IPV6: Final = Path("/proc/net/if_inet6")
 
 
 @dataclass(frozen=True, slots=True)
-class Masters:
+class PilotEndpoints:
     """The addresses and TLS files with which the agent reaches Pilot on the masters.
 
     `endpoints` have the format of `--apiserver`.
@@ -51,13 +51,15 @@ class Masters:
         return grpc.ssl_channel_credentials(*(read_pem(path) for path in self.files))
 
 
-class Sidecars(PodPlugin):
+class SidecarPlugin(PodPlugin):
     """Sets up traffic redirection and the xDS socket for pods that have a mesh sidecar.
 
     `directory` holds the xDS relay's files and sockets.
     """
 
-    def __init__(self, directory: Path, runtime: Runtime, masters: Masters, rng: Random) -> None:
+    def __init__(
+        self, directory: Path, runtime: Runtime, masters: PilotEndpoints, rng: Random
+    ) -> None:
         self._directory = directory
         self._runtime = runtime
         self._masters = masters
@@ -65,19 +67,21 @@ class Sidecars(PodPlugin):
         self._relay: Relay | None = None
         self._needed = asyncio.Event()
         if any(directory.glob(f"*/{mesh.BOOTSTRAP_FILE}")):  # sidecars wait for their sockets
-            self._started()
+            self._ensure_relay()
 
     async def run(self) -> None:
         """Run the xDS relay, starting when the node gets its first pod with a sidecar."""
         await self._needed.wait()
-        await self._started().run()
+        await self._ensure_relay().run()
 
-    def _started(self) -> "Relay":
+    def _ensure_relay(self) -> "Relay":
         if self._relay is None:
-            from wherry.xds.relay import Pilots, Relay
+            from wherry.xds.relay import PilotConnector, Relay
 
             masters = self._masters
-            pilots = Pilots(hosts=masters.hosts, credentials=masters.credentials, rng=self._rng)
+            pilots = PilotConnector(
+                hosts=masters.hosts, credentials=masters.credentials, rng=self._rng
+            )
             self._relay = Relay(self._directory, pilots)
             self._needed.set()
         return self._relay
@@ -105,13 +109,13 @@ class Sidecars(PodPlugin):
             message = f"cannot redirect the pod's traffic to its sidecar: {error}"
             raise StartError("ContainerCreating", message, 0.0) from error
 
-    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+    async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Mount the pod's xDS socket into the sidecar; return None for other containers."""
         if container.name != mesh.SIDECAR or not pod.in_mesh:
             return None
         service = mesh.service_name(pod.metadata)
         try:
-            path = await self._started().open(pod.metadata.uid, service)
+            path = await self._ensure_relay().serve_sidecar(pod.metadata.uid, service)
         except (WherryError, OSError) as error:
             raise ContainerConfigError(f"cannot open the sidecar's socket: {error}") from error
         return ContainerEdits(
@@ -122,4 +126,4 @@ class Sidecars(PodPlugin):
     async def release(self, pod: PodRef) -> None:
         """Close the pod's xDS socket, if it has one."""
         if self._relay is not None:
-            await self._relay.close(pod.uid)
+            await self._relay.stop_sidecar(pod.uid)

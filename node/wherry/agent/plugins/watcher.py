@@ -32,7 +32,7 @@ _Socket = tuple[str, int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Plugin:
+class PluginInfo:
     """A kubelet plugin's answer to GetInfo; `endpoint` is the socket of its service."""
 
     name: str
@@ -43,7 +43,7 @@ class Plugin:
 class PluginHandler(Protocol):
     """Accepts the registrations of one type of kubelet plugin, such as CSI or DRA drivers."""
 
-    async def register(self, plugin: Plugin) -> None:
+    async def register(self, plugin: PluginInfo) -> None:
         """Begin to use a plugin.
 
         Raises:
@@ -51,7 +51,7 @@ class PluginHandler(Protocol):
         """
         ...
 
-    def deregister(self, plugin: Plugin) -> None:
+    def deregister(self, plugin: PluginInfo) -> None:
         """Stop using a plugin; another of the same name may have registered meanwhile."""
         ...
 
@@ -76,7 +76,7 @@ class PluginWatcher:
         known: dict[_Socket, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:
-                found = _sockets(self._directory)
+                found = _find_sockets(self._directory)
                 for socket in known.keys() - found:
                     known.pop(socket).cancel()
                 for socket in found - known.keys():
@@ -98,7 +98,7 @@ class PluginWatcher:
         async with connect(path) as channel:
             stub = rpc.RegistrationStub(channel)
             info = await stub.GetInfo(pb.InfoRequest(), timeout=CALL_TIMEOUT_S)
-            plugin = Plugin(info.name, info.endpoint or path, tuple(info.supported_versions))
+            plugin = PluginInfo(info.name, info.endpoint or path, tuple(info.supported_versions))
             refusal = f"no handler registered for plugin type: {info.type}"
             if (handler := self._handlers.get(info.type)) is not None:
                 try:
@@ -115,7 +115,7 @@ class PluginWatcher:
         log.info("registered %s %r", info.type, plugin.name)
 
 
-def _sockets(directory: Path) -> set[_Socket]:
+def _find_sockets(directory: Path) -> set[_Socket]:
     found = set()
     for folder, _, names in os.walk(directory):
         for path in (Path(folder, name) for name in names if not name.startswith(".")):

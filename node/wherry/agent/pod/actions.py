@@ -13,9 +13,9 @@ from wherry.agent.images.puller import ImagePuller
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, SandboxError, StartError
 from wherry.agent.pod.checkpoint import Checkpoint
-from wherry.agent.pod.configure import PodSettings, container_config, sandbox_config
+from wherry.agent.pod.configure import NodePodSettings, container_config, sandbox_config
 from wherry.agent.pod.host import PodHost
-from wherry.agent.pod.isolation.plugin import Isolation, isolated
+from wherry.agent.pod.isolation.plugin import IsolationPlugin, with_isolation
 from wherry.agent.pod.lifecycle.plan import KillContainer, StartContainer
 from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
 from wherry.agent.pod.status.writer import StatusWriter
@@ -26,35 +26,35 @@ from wherry.agent.runtime.config import ContainerConfig, DnsSettings, SandboxCon
 from wherry.agent.runtime.interface import Image, Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.lifecycle_views import LifecycleHandler
-from wherry.agent.spec.resources import NodeSize
+from wherry.agent.spec.resources import CpuAndMemory
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.runtime_mounts import for_runtime
+from wherry.agent.storage.runtime_mounts import resolve_runtime_mounts
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
 
 
 @dataclass(frozen=True, slots=True)
-class NodeServices:
+class NodeDependencies:
     """The adapters and settings that the pod workers of a node share."""
 
     runtime: Runtime
     runtime_name: str
     host: PodHost
     host_ips: tuple[str, ...]
-    settings: PodSettings
+    settings: NodePodSettings
     images: ImagePuller
     probes: ProbeRunner
     statuses: StatusWriter
     checkpoint: Checkpoint
     event: Event
-    isolation: Isolation
+    isolation: IsolationPlugin
     plugins: Sequence[PodPlugin]
     sandbox_slots: asyncio.Semaphore
     container_slots: asyncio.Semaphore
     clock: Clock
     rng: Random
-    others: Callable[[str], NodeSize]
+    others: Callable[[str], CpuAndMemory]
     """Returns the resources reserved by all pods of the node but the one with this uid."""
     host_dns: Callable[[], DnsSettings]
     """The node's own resolver settings, which may change while it runs."""
@@ -68,7 +68,7 @@ class NodeServices:
 class ContainerActions:
     """Starts and stops the containers of one pod."""
 
-    def __init__(self, node: NodeServices, events: PodEvents, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, node: NodeDependencies, events: PodEvents, tasks: asyncio.TaskGroup) -> None:
         self._node = node
         self._events = events
         self._pre_stops: dict[str, asyncio.Task[None]] = {}
@@ -89,7 +89,7 @@ class ContainerActions:
             raise SandboxError(str(error)) from error
         if node.isolation.ignores_selinux(pod):
             text = "seLinuxOptions have no effect: SELinux is not enabled in the container runtime"
-            self._events.pod("Warning", "SELinuxNotEnabled", text)
+            self._events.record_pod_event("Warning", "SELinuxNotEnabled", text)
         return sandbox_id
 
     async def start(
@@ -111,16 +111,16 @@ class ContainerActions:
         pull = partial(self._pull, pod)
         image = await pull(container)
         try:
-            given = await node.host.container(pod, container, action.attempt, pod_ips)
+            given = await node.host.prepare_container(pod, container, action.attempt, pod_ips)
         except MountError as error:
             raise ContainerConfigError(str(error)) from error
         features, handler = await node.runtime.features(), sandbox.runtime_handler
-        mounts = await for_runtime(pod, container, given.mounts, features, handler, pull)
+        mounts = await resolve_runtime_mounts(pod, container, given.mounts, features, handler, pull)
         config = container_config(pod, container, action, image, given.env, mounts, node.settings)
         if action.target_id:
             config = replace(config, target_id=action.target_id)
         for plugin in node.plugins:
-            if edits := await plugin.edits(pod, container):
+            if edits := await plugin.container_edits(pod, container):
                 config = edits.apply(config)
         async with node.container_slots:
             container_id = await self._create_and_start(pod, sandbox, container, config)
@@ -136,8 +136,8 @@ class ContainerActions:
                 f"Unable to retrieve some image pull secrets ({', '.join(missing)}); "
                 "attempting to pull the image may not succeed."
             )
-            self._events.pod("Warning", "FailedToRetrieveImagePullSecret", message)
-        report = partial(self._events.container, pod, container)
+            self._events.record_pod_event("Warning", "FailedToRetrieveImagePullSecret", message)
+        report = partial(self._events.record_container_event, pod, container)
         return await self._node.images.ensure(pod.metadata.uid, container, auths, report)
 
     async def _create_and_start(
@@ -145,18 +145,22 @@ class ContainerActions:
     ) -> str:
         node = self._node
         outer = await node.sandbox_config(pod, sandbox.attempt)
-        outer = isolated(outer, sandbox.runtime_handler, sandbox.root_id)
+        outer = with_isolation(outer, sandbox.runtime_handler, sandbox.root_id)
         try:
             container_id = await node.runtime.create_container(sandbox.id, config, outer)
         except RuntimeRefusedError as error:
             raise StartError("CreateContainerError", error.message, 0.0) from error
-        self._events.container(pod, container, "Normal", "Created", "Container created")
+        self._events.record_container_event(
+            pod, container, "Normal", "Created", "Container created"
+        )
         try:
             await node.runtime.start_container(container_id)
         except RuntimeRefusedError as error:
             # The runtime keeps this attempt as EXITED 128, so the back-off of crashes applies.
             raise StartError("RunContainerError", error.message, node.clock.now()) from error
-        self._events.container(pod, container, "Normal", "Started", "Container started")
+        self._events.record_container_event(
+            pod, container, "Normal", "Started", "Container started"
+        )
         return container_id
 
     async def _run_hook(
@@ -178,7 +182,7 @@ class ContainerActions:
     ) -> None:
         failure = await self._run_hook(pod, hook, container, container_id, pod_ip)
         if failure:
-            self._events.container(
+            self._events.record_container_event(
                 pod, container, "Warning", "FailedPostStartHook", "PostStartHook failed"
             )
             grace_s = pod.spec.termination_grace_period_seconds
@@ -197,12 +201,12 @@ class ContainerActions:
         container = pod.container(action.name) if pod is not None else None
         began = self._node.clock.monotonic()
         if pod is not None and container is not None:
-            self._events.container(pod, container, "Normal", "Killing", action.message)
+            self._events.record_container_event(pod, container, "Normal", "Killing", action.message)
             self.begin_pre_stop(pod, container.name, action.id, pod_ip)
         if hook := self._pre_stops.get(action.id):
             await asyncio.wait({hook}, timeout=max(action.grace_s, 1))
             if hook.cancel() and pod is not None and container is not None:
-                self._pre_stop_failed(pod, container)
+                self._record_pre_stop_failure(pod, container)
         left_s = action.grace_s - int(self._node.clock.monotonic() - began)
         await self._node.runtime.stop_container(action.id, max(left_s, LEAST_GRACE_S))
 
@@ -214,7 +218,7 @@ class ContainerActions:
             running = self._pre_stop(pod, container, hook, container_id, pod_ip)
             self._pre_stops[container_id] = self._tasks.create_task(running)
 
-    def keep_pre_stops(self, container_ids: set[str]) -> None:
+    def cancel_stale_pre_stops(self, container_ids: set[str]) -> None:
         """Cancel the preStop hooks of ended containers, those not in `container_ids`."""
         for ended in [known for known in self._pre_stops if known not in container_ids]:
             self._pre_stops.pop(ended).cancel()
@@ -223,7 +227,9 @@ class ContainerActions:
         self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
         if await self._run_hook(pod, hook, container, container_id, pod_ip):
-            self._pre_stop_failed(pod, container)
+            self._record_pre_stop_failure(pod, container)
 
-    def _pre_stop_failed(self, pod: Pod, container: Container) -> None:
-        self._events.container(pod, container, "Warning", "FailedPreStopHook", "PreStopHook failed")
+    def _record_pre_stop_failure(self, pod: Pod, container: Container) -> None:
+        self._events.record_container_event(
+            pod, container, "Warning", "FailedPreStopHook", "PreStopHook failed"
+        )

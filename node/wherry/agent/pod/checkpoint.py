@@ -23,10 +23,10 @@ from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import ConfigMap, Pod, Secret, decode_pod, pod_json
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, wanted_objects
-from wherry.agent.storage.threads import Locks
+from wherry.agent.storage.threads import NamedLocks
 from wherry.api.objects import Service
 from wherry.process.files import atomic_write
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 10.0
@@ -38,7 +38,7 @@ T = TypeVar("T")
 SavedPod = tuple[Pod, Rejection | None]
 
 
-class _Rejected(msgspec.Struct):
+class _SavedRejection(msgspec.Struct):
     rejection: Rejection | None = None
 
 
@@ -132,8 +132,8 @@ class DiskCheckpoint:
         self._secrets = root / "secrets"
         self._saved: dict[str, bytes] = {}
         self._unwritten: dict[Path, bytes | None] = {}  # None: the file is to be deleted
-        self._locks = Locks()
-        self._trouble = Trouble(log, "the checkpoint is up to date again")
+        self._locks = NamedLocks()
+        self._trouble = FailureLogger(log, "the checkpoint is up to date again")
         self._keeps_secrets = True
         try:
             self._mount_secrets()
@@ -144,7 +144,7 @@ class DiskCheckpoint:
             log.debug("no tmpfs for Secrets yet: %s", error)
 
     def _mount_secrets(self) -> None:
-        self._mounter.tmpfs(self._secrets)
+        self._mounter.mount_tmpfs(self._secrets)
         self._secrets.chmod(0o700)
 
     async def run(self) -> None:
@@ -164,24 +164,33 @@ class DiskCheckpoint:
         Status changes are frequent and cause no write, except for reaching a final phase.
         """
         meta = pod.metadata
-        if pod.static:  # a static pod starts again, above all after a shutdown
+        if pod.is_static:  # a static pod starts again, above all after a shutdown
             rejection = None
-        compared = (pod.spec, meta.generation, meta.labels, meta.annotations, _end(pod), rejection)
+        compared = (
+            pod.spec,
+            meta.generation,
+            meta.labels,
+            meta.annotations,
+            _termination_state(pod),
+            rejection,
+        )
         content = msgspec.json.encode(compared)
         if self._saved.get(meta.uid) != content:
             data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
-            await self._put(self._pods / f"{meta.uid}.json", data)
+            await self._write_or_queue(self._pods / f"{meta.uid}.json", data)
             self._saved[meta.uid] = content
 
     async def forget_pod(self, uid: str) -> None:
         """Delete the checkpoint file of pod `uid`."""
         self._saved.pop(uid, None)
-        await self._put(self._pods / f"{uid}.json", None)
+        await self._write_or_queue(self._pods / f"{uid}.json", None)
 
     async def save_object(self, obj: ConfigMap | Secret) -> None:
         """Save a ConfigMap or Secret."""
         if isinstance(obj, ConfigMap) or self._keeps_secrets:
-            await self._put(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
+            await self._write_or_queue(
+                self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj)
+            )
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
         """Return the saved copy of a ConfigMap; None if it is missing or unreadable."""
@@ -196,7 +205,7 @@ class DiskCheckpoint:
         ordered = sorted(services, key=lambda service: service.metadata.key)
         data = msgspec.json.encode(ordered)
         if self._saved.get("services") != data:
-            await self._put(self._services, data)
+            await self._write_or_queue(self._services, data)
             self._saved["services"] = data
 
     async def load_services(self) -> list[Service] | None:
@@ -205,7 +214,7 @@ class DiskCheckpoint:
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
         """Delete the checkpoint file of a ConfigMap or Secret; `key` is `namespace/name`."""
-        await self._put(self._path(obj_type, key), None)
+        await self._write_or_queue(self._path(obj_type, key), None)
 
     async def prune(self, pods: Callable[[], Iterable[Pod]]) -> None:
         """Delete the saved ConfigMaps and Secrets that none of `pods` refers to.
@@ -230,12 +239,12 @@ class DiskCheckpoint:
             name = hashlib.sha256(key.encode()).hexdigest()
         return directory / f"{name}.json"
 
-    async def _put(self, path: Path, data: bytes | None) -> None:
+    async def _write_or_queue(self, path: Path, data: bytes | None) -> None:
         self._unwritten[path] = data
         await self._flush(path)
 
     async def _flush(self, path: Path) -> None:
-        async with self._locks.of(str(path)):
+        async with self._locks.lock_for(str(path)):
             if path not in self._unwritten:
                 return
             data = self._unwritten[path]
@@ -243,12 +252,14 @@ class DiskCheckpoint:
                 await asyncio.to_thread(self._write, path, data)
             except (OSError, MountError) as error:
                 if self._trouble.message is None:
-                    self._trouble.failed(f"the checkpoint is not written: {error}; retrying")
+                    self._trouble.record_failure(
+                        f"the checkpoint is not written: {error}; retrying"
+                    )
                 return
             if self._unwritten[path] is data:
                 del self._unwritten[path]
         if not self._unwritten:
-            self._trouble.succeeded()
+            self._trouble.record_success()
 
     def _write(self, path: Path, data: bytes | None) -> None:
         if data is None:
@@ -261,7 +272,7 @@ class DiskCheckpoint:
         atomic_write(path, data, mode=0o600)
 
 
-def _end(pod: Pod) -> tuple[str | None, int | None, str]:
+def _termination_state(pod: Pod) -> tuple[str | None, int | None, str]:
     """Return the pod's `deletionTimestamp`, deletion grace period and final phase (or "").
 
     A change in these must reach the checkpoint, since the agent needs them at its next start.
@@ -286,7 +297,10 @@ def _read_pods(directory: Path) -> dict[str, SavedPod]:
     for path in sorted(directory.glob("*.json")):
         try:
             raw = path.read_bytes()
-            found[path.stem] = decode_pod(raw), msgspec.json.decode(raw, type=_Rejected).rejection
+            found[path.stem] = (
+                decode_pod(raw),
+                msgspec.json.decode(raw, type=_SavedRejection).rejection,
+            )
         except _UNREADABLE as error:
             log.warning("checkpoint of pod %s cannot be read: %s", path.stem, error)
     return found

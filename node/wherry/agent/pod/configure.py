@@ -5,10 +5,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from wherry.agent.plugins.interface import SandboxError
-from wherry.agent.pod.isolation.security import security, selinux_label
-from wherry.agent.pod.isolation.sysctls import dotted
+from wherry.agent.pod.isolation.security import effective_security, selinux_label
+from wherry.agent.pod.isolation.sysctls import to_dot_notation
 from wherry.agent.pod.lifecycle.plan import StartContainer
-from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, written
+from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, resources_annotation
 from wherry.agent.resources.cgroups.values import (
     container_resources,
     pod_cgroup_path,
@@ -36,7 +36,7 @@ from wherry.agent.runtime.config import (
 )
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import expand_all
-from wherry.agent.spec.resources import NodeSize
+from wherry.agent.spec.resources import CpuAndMemory
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.runtime_mounts import mount_annotations
 from wherry.host.resolver import only_loopback
@@ -53,7 +53,7 @@ MAX_SEARCHES: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
-class PodSettings:
+class NodePodSettings:
     """The node's settings that apply to every pod.
 
     `host_dns` is the node's own resolv.conf; `log_root` is where pod log directories go.
@@ -66,7 +66,7 @@ class PodSettings:
     host_dns: DnsSettings = field(default_factory=DnsSettings)
     cgroup_root: str = ""
     node_memory_bytes: int = 0
-    allocatable: NodeSize = field(default_factory=NodeSize)
+    allocatable: CpuAndMemory = field(default_factory=CpuAndMemory)
     oom_group: bool = False
     seccomp_default: str = "RuntimeDefault"
     seccomp_root: str = ""
@@ -75,7 +75,7 @@ class PodSettings:
     refreshes_volumes: bool = True
 
 
-def labels_of(pod: PodRef) -> dict[str, str]:
+def cri_labels(pod: PodRef) -> dict[str, str]:
     """Return the CRI labels (pod name, namespace, uid) by which the agent finds its pods."""
     return {POD_NAME: pod.name, POD_NAMESPACE: pod.namespace, POD_UID: pod.uid}
 
@@ -94,7 +94,7 @@ def domain_name(pod: Pod, cluster_domain: str) -> str:
 
 
 def sandbox_config(
-    pod: Pod, attempt: int, settings: PodSettings, driver: CgroupDriver
+    pod: Pod, attempt: int, settings: NodePodSettings, driver: CgroupDriver
 ) -> SandboxConfig:
     """Return the configuration of the pod's sandbox.
 
@@ -122,12 +122,12 @@ def sandbox_config(
         overhead=overhead,
         dns=dns_settings(pod, settings),
         ports=() if spec.host_network else _port_mappings(pod),
-        labels={**pod.metadata.labels, **labels_of(pod_ref(pod))},
+        labels={**pod.metadata.labels, **cri_labels(pod_ref(pod))},
         annotations=dict(pod.metadata.annotations),
         namespaces=Namespaces(
             spec.host_network, spec.host_pid, spec.host_ipc, spec.share_process_namespace
         ),
-        sysctls={dotted(s.name): s.value for s in spec.security_context.sysctls},
+        sysctls={to_dot_notation(s.name): s.value for s in spec.security_context.sysctls},
         selinux=selinux_label(spec.security_context.se_linux_options),
         # The runtime checks each new container against this, also one of `kubectl debug`.
         privileged=any(
@@ -147,7 +147,7 @@ def _port_mappings(pod: Pod) -> tuple[PortMapping, ...]:
     )
 
 
-def dns_settings(pod: Pod, settings: PodSettings) -> DnsSettings:
+def dns_settings(pod: Pod, settings: NodePodSettings) -> DnsSettings:
     """Return the pod's resolv.conf, by its dnsPolicy."""
     policy = pod.spec.dns_policy
     if policy == "ClusterFirst" and pod.spec.host_network:
@@ -186,7 +186,7 @@ def _unique(values: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(values))
 
 
-def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: PodSettings) -> str:
+def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: NodePodSettings) -> str:
     """Return /etc/hosts of a pod that has its own network."""
     full = domain_name(pod, settings.cluster_domain)
     names = f"{full}\t{hostname(pod)}" if full else hostname(pod)
@@ -200,15 +200,15 @@ def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: PodSettings) -> str
         "fe00::2\tip6-allrouters",
         *(f"{ip}\t{names}" for ip in pod_ips),
     ]
-    return "\n".join(lines) + "\n" + _aliases(pod)
+    return "\n".join(lines) + "\n" + _host_alias_lines(pod)
 
 
 def host_network_hosts_file(pod: Pod, of_node: str) -> str:
     """Return /etc/hosts for a hostNetwork pod: `of_node`, the node's file, plus `hostAliases`."""
-    return f"# Kubernetes-managed hosts file (host network).\n{of_node}{_aliases(pod)}"
+    return f"# Kubernetes-managed hosts file (host network).\n{of_node}{_host_alias_lines(pod)}"
 
 
-def _aliases(pod: Pod) -> str:
+def _host_alias_lines(pod: Pod) -> str:
     lines = "".join("\t".join((a.ip, *a.hostnames)) + "\n" for a in pod.spec.host_aliases)
     return f"\n# Entries added by HostAliases.\n{lines}" if lines else ""
 
@@ -220,7 +220,7 @@ def container_config(
     image: Image,
     env: Mapping[str, str],
     mounts: tuple[Mount, ...],
-    settings: PodSettings,
+    settings: NodePodSettings,
 ) -> ContainerConfig:
     """Return the configuration of one attempt of a container.
 
@@ -237,18 +237,18 @@ def container_config(
         working_dir=container.working_dir,
         env=tuple(env.items()),
         mounts=mounts,
-        labels={**labels_of(pod_ref(pod)), CONTAINER_NAME: container.name},
+        labels={**cri_labels(pod_ref(pod)), CONTAINER_NAME: container.name},
         annotations={
             RESTART_COUNT: str(start.attempt),
             BACKOFF_ANNOTATION: f"{start.backoff_s:g}",
             GRACE_ANNOTATION: str(pod.spec.termination_grace_period_seconds),
             MESSAGE_PATH: container.termination_message_path,
             MESSAGE_POLICY: container.termination_message_policy,
-            RESOURCES_ANNOTATION: written(container),
+            RESOURCES_ANNOTATION: resources_annotation(container),
             ROUND_ANNOTATION: str(start.round),
             IMAGE_ANNOTATION: container.image,
             **mount_annotations(mounts),
-            **({INIT_ANNOTATION: "true"} if start.init and not container.sidecar else {}),
+            **({INIT_ANNOTATION: "true"} if start.init and not container.is_sidecar else {}),
         },
         log_path=f"{container.name}/{start.attempt}.log",
         stdin=container.stdin,
@@ -257,5 +257,7 @@ def container_config(
         resources=container_resources(
             pod, container, settings.node_memory_bytes, oom_group=settings.oom_group
         ),
-        security=security(pod, container, image, settings.seccomp_default, settings.seccomp_root),
+        security=effective_security(
+            pod, container, image, settings.seccomp_default, settings.seccomp_root
+        ),
     )

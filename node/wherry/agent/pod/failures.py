@@ -1,6 +1,6 @@
 """A pod's failed actions and crashed containers: their back-off, and the Events about them.
 
-`Failures` holds the retry time and the waiting reason of each failed action. Each container that
+`PodFailures` holds the retry time and the waiting reason of each failed action. Each container that
 waits before its restart or its next pull gets one BackOff event.
 """
 
@@ -11,10 +11,10 @@ from typing import Final
 
 from wherry.agent.images.puller import ImageError
 from wherry.agent.plugins.events import PodEvents
-from wherry.agent.pod.lifecycle.plan import Failure, Snapshot
+from wherry.agent.pod.lifecycle.plan import ActionFailure, PodSnapshot
 from wherry.agent.pod.lifecycle.restart import restart_at, will_restart
 from wherry.agent.pod.status.render import crash_loop_message
-from wherry.agent.runtime.interface import ContainerState, newest
+from wherry.agent.runtime.interface import ContainerState, latest_attempt
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
 from wherry.client.backoff import exponential_s
@@ -35,7 +35,7 @@ _CURABLE: Final = (
 log = logging.getLogger(__name__)
 
 
-class Failures:
+class PodFailures:
     """The failed sandbox starts, container starts and resizes of one pod, with their back-off.
 
     They are kept in memory only, so a restarted agent retries everything at once.
@@ -43,12 +43,12 @@ class Failures:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._by_name: dict[str, Failure] = {}
+        self._by_name: dict[str, ActionFailure] = {}
         self._in_a_row: dict[str, int] = {}
         self._failed_pulls: dict[str, tuple[str, float]] = {}
 
     @property
-    def all(self) -> dict[str, Failure]:
+    def by_container(self) -> dict[str, ActionFailure]:
         """Return a copy of the pod's failures by container name.
 
         The key "" stands for the sandbox, and `resize/ID` for the resize of a container.
@@ -66,14 +66,14 @@ class Failures:
         again = retry_at or self._clock.now() + exponential_s(
             count, first_s=1.0, most_s=MAX_BACKOFF_S
         )
-        self._by_name[name] = Failure(reason, message, again)
+        self._by_name[name] = ActionFailure(reason, message, again)
 
     def add_pull(self, name: str, error: ImageError, retry_at: float) -> None:
         """Record a failed image pull of container `name`, to be retried at `retry_at`."""
         self._failed_pulls[name] = (error.image, self._clock.now())
         self.add(name, error.reason, str(error), retry_at)
 
-    def end(self, name: str) -> None:
+    def clear_failure(self, name: str) -> None:
         """Clear the failure and back-off recorded under `name`, as after a success."""
         self._by_name.pop(name, None)
         self._in_a_row.pop(name, None)
@@ -90,33 +90,33 @@ class Failures:
 
     def failed_pulls(self) -> Iterator[tuple[str, str, float]]:
         """Yield (container name, image, time to switch to ImagePullBackOff) for each ErrImagePull."""
-        for name, failure in self.all.items():
+        for name, failure in self.by_container.items():
             if failure.reason == "ErrImagePull":
                 image, failed_at = self._failed_pulls[name]
                 yield name, image, min(failed_at, failure.retry_at) + PULL_FAILURE_SHOWN_S
 
-    def back_off(self, name: str, message: str) -> None:
+    def mark_image_pull_backoff(self, name: str, message: str) -> None:
         """Change the reason from ErrImagePull to ImagePullBackOff; the time of the retry stays."""
         pull = self._by_name[name]
         message = f"{message}: {pull.reason}: {pull.message}"
-        self._by_name[name] = Failure("ImagePullBackOff", message, pull.retry_at)
+        self._by_name[name] = ActionFailure("ImagePullBackOff", message, pull.retry_at)
 
 
-class CrashLoops:
+class CrashLoopReporter:
     """Records the BackOff Events for one pod's containers in CrashLoopBackOff."""
 
     def __init__(self, events: PodEvents) -> None:
         self._events = events
         self._told: set[str] = set()
 
-    def note(self, snapshot: Snapshot) -> None:
+    def record_backoff_events(self, snapshot: PodSnapshot) -> None:
         """Record one BackOff Event for each container that has newly entered CrashLoopBackOff."""
         pod = snapshot.pod
         if pod is None or snapshot.ending_since is not None:
             return
         self._told &= {record.id for record in snapshot.runtime.containers}
         for container in (*pod.spec.init_containers, *pod.spec.containers):
-            record = newest(snapshot.runtime, container.name)
+            record = latest_attempt(snapshot.runtime, container.name)
             if (
                 record is None
                 or record.state is not ContainerState.EXITED
@@ -127,12 +127,12 @@ class CrashLoops:
                 continue
             self._told.add(record.id)
             text = f"Back-off restarting failed container {container.name} in pod {pod.full_name}"
-            self._events.container(pod, container, "Warning", "BackOff", text)
+            self._events.record_container_event(pod, container, "Warning", "BackOff", text)
             log.info(crash_loop_message(container.name, pod, record.backoff_s))
 
 
 def begin_image_backoff(
-    pod: Pod, failures: Failures, events: PodEvents, now: float
+    pod: Pod, failures: PodFailures, events: PodEvents, now: float
 ) -> float | None:
     """Switch containers from ErrImagePull to ImagePullBackOff once that is due.
 
@@ -144,7 +144,9 @@ def begin_image_backoff(
             due.append(change_at)
             if now >= change_at:
                 message = f'Back-off pulling image "{image}"'
-                failures.back_off(name, message)
-                events.container(pod, container, "Normal", "BackOff", message)
-                events.container(pod, container, "Warning", "Failed", "Error: ImagePullBackOff")
+                failures.mark_image_pull_backoff(name, message)
+                events.record_container_event(pod, container, "Normal", "BackOff", message)
+                events.record_container_event(
+                    pod, container, "Warning", "Failed", "Error: ImagePullBackOff"
+                )
     return min(due, default=None)

@@ -12,24 +12,29 @@ from typing import Any, Final
 import orjson
 from msgspec.structs import replace
 
-from wherry.agent.pod.host import HollowPodHost, Prepared
+from wherry.agent.pod.host import ContainerInputs, HollowPodHost
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.runtime.config import PodRef
-from wherry.agent.runtime.hollow.life import fails
+from wherry.agent.runtime.hollow.life import exits_with_error
 from wherry.agent.runtime.hollow.rules import (
-    Creation,
-    Rule,
+    CreatedObject,
+    HollowRule,
     checks_references,
-    creations_of,
-    logs_of,
-    settings_of,
+    container_settings,
+    objects_to_create,
+    simulated_logs,
 )
 from wherry.agent.runtime.interface import ContainerRecord
-from wherry.agent.spec.environment import ContainerConfigError, NodeFacts, References, environment
+from wherry.agent.spec.environment import (
+    ContainerConfigError,
+    NodeFacts,
+    ReferencedObjects,
+    environment,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import (
     MountError,
-    Sources,
+    ProjectionSources,
     check_size,
     render_volume,
     wanted_objects,
@@ -44,14 +49,14 @@ _NODE: Final = NodeFacts("", "")
 that it renders."""
 
 
-class RuledPodHost(HollowPodHost):
+class RuleBasedPodHost(HollowPodHost):
     """The `PodHost` that applies simulation rules to the pods of all hollow nodes of a process.
 
     `rules` returns the current rules.
     """
 
     def __init__(
-        self, api: Api, references: ReferenceCache, rules: Callable[[], Sequence[Rule]]
+        self, api: Api, references: ReferenceCache, rules: Callable[[], Sequence[HollowRule]]
     ) -> None:
         self._api = api
         self._references = references
@@ -64,7 +69,7 @@ class RuledPodHost(HollowPodHost):
         if not checks_references(self._rules(), pod):
             return
         pod = _with_needed_references(pod)
-        sources = Sources(await self._refer(pod), _NODE, pod_ips)
+        sources = ProjectionSources(await self._get_references(pod), _NODE, pod_ips)
         check_size(pod, sources)
         for volume in pod.spec.volumes:
             try:
@@ -73,13 +78,13 @@ class RuledPodHost(HollowPodHost):
                 message = f'MountVolume.SetUp failed for volume "{volume.name}" : {error}'
                 raise MountError(message) from error
 
-    async def container(
+    async def prepare_container(
         self,
         pod: Pod,
         container: Container,
         attempt: int,  # noqa: ARG002 - of the protocol
         pod_ips: tuple[str, ...],
-    ) -> Prepared:
+    ) -> ContainerInputs:
         """Return a hollow container's simulation settings as its environment.
 
         Where the rules ask for it, first check the references of `env`, and create ConfigMaps and
@@ -87,31 +92,35 @@ class RuledPodHost(HollowPodHost):
         """
         rules = self._rules()
         if checks_references(rules, pod):
-            references = await self._refer(_with_needed_references(pod))
+            references = await self._get_references(_with_needed_references(pod))
             # Env files are written by init containers, and hollow ones write nothing.
             env = [v for v in container.env if not (v.value_from and v.value_from.file_key_ref)]
             environment(pod, replace(container, env=env), references, _NODE, pod_ips)
-        creations = creations_of(rules, pod, container)
+        creations = objects_to_create(rules, pod, container)
         deciding = (container, *pod.spec.containers)
-        if creations and not any(fails(settings_of(rules, pod, c)) for c in deciding):
+        if creations and not any(
+            exits_with_error(container_settings(rules, pod, c)) for c in deciding
+        ):
             for creation in creations:
-                await self._create(creation, creation.namespace or pod.metadata.namespace)
+                await self._create_simulated_object(
+                    creation, creation.namespace or pod.metadata.namespace
+                )
         logs = self._logs.setdefault(pod.metadata.uid, {})
-        logs[container.name] = logs_of(rules, pod, container)
-        return Prepared(settings_of(rules, pod, container), ())
+        logs[container.name] = simulated_logs(rules, pod, container)
+        return ContainerInputs(container_settings(rules, pod, container), ())
 
     def log_text(self, pod: PodRef, record: ContainerRecord) -> str:
         """Return the log that the rules set at the container's last start, or a default line."""
         text = self._logs.get(pod.uid, {}).get(record.name)
         return super().log_text(pod, record) if text is None else text
 
-    async def _refer(self, pod: Pod) -> References:
+    async def _get_references(self, pod: Pod) -> ReferencedObjects:
         meta, wanted = pod.metadata, wanted_objects(pod)
         if wanted.config_maps or wanted.secrets:
             self._referring.add(meta.uid)
         return await self._references.references(meta.uid, meta.namespace, wanted)
 
-    async def _create(self, creation: Creation, namespace: str) -> None:
+    async def _create_simulated_object(self, creation: CreatedObject, namespace: str) -> None:
         body: dict[str, Any] = {"metadata": {"name": creation.name}, "data": creation.data}
         if is_secret := creation.kind == "Secret":
             data = {k: base64.b64encode(v.encode()).decode() for k, v in creation.data.items()}

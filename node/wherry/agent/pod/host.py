@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from wherry.agent.images.logins import logins
+from wherry.agent.images.logins import credentials_from_secret
 from wherry.agent.logs.archive import LogArchive
 from wherry.agent.pod.configure import (
     MESSAGE_POLICY,
-    PodSettings,
+    NodePodSettings,
     host_network_hosts_file,
     hosts_file,
 )
@@ -25,19 +25,19 @@ from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
 from wherry.agent.runtime.config import Mount, PodRef, pod_ref
 from wherry.agent.runtime.interface import ContainerRecord, ImageAuth, RuntimePod
 from wherry.agent.runtime.log_files import LogFiles
-from wherry.agent.runtime.logs import LogOptions, read_log, select, tail_of_log
+from wherry.agent.runtime.logs import LogOptions, filter_log, read_log, tail_of_log
 from wherry.agent.spec.environment import (
     ContainerConfigError,
     NodeFacts,
-    References,
+    ReferencedObjects,
     environment,
 )
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.spec.volume_views import TokenProjection, Volume
-from wherry.agent.storage.certificates import PendingError, PodCertificates
+from wherry.agent.storage.certificates import CertificatePendingError, PodCertificates
 from wherry.agent.storage.projection import (
     MountError,
-    Sources,
+    ProjectionSources,
     VolumeFile,
     check_size,
     render_volume,
@@ -58,7 +58,7 @@ MAX_LOG_MESSAGE: Final = 2048
 
 
 @dataclass(frozen=True, slots=True)
-class Prepared:
+class ContainerInputs:
     """Environment and mounts of one container."""
 
     env: dict[str, str]
@@ -76,9 +76,9 @@ class PodHost(Protocol):
         """
         ...
 
-    async def container(
+    async def prepare_container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
-    ) -> Prepared:
+    ) -> ContainerInputs:
         """Return the environment variables and mounts for one run (`attempt`) of a container.
 
         Raises:
@@ -95,7 +95,7 @@ class PodHost(Protocol):
         """Return the container's termination message."""
         ...
 
-    async def limit(self, pod: Pod, before: Pod) -> str:
+    async def apply_cgroup_limits(self, pod: Pod, before: Pod) -> str:
         """Create or update the pod's cgroup; return why one of its limits is not set, or "".
 
         `before` is the pod with its resources before a resize; the larger limits of the two apply.
@@ -131,11 +131,11 @@ class HollowPodHost:
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Do nothing: hollow pods have no volumes to set up."""
 
-    async def container(
+    async def prepare_container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
-    ) -> Prepared:
+    ) -> ContainerInputs:
         """Return an empty environment and no mounts."""
-        return Prepared({}, ())
+        return ContainerInputs({}, ())
 
     async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
         """Return no registry credentials and no missing pull Secrets."""
@@ -145,7 +145,7 @@ class HollowPodHost:
         """Return "": hollow containers write no termination message."""
         return ""
 
-    async def limit(self, pod: Pod, before: Pod) -> str:
+    async def apply_cgroup_limits(self, pod: Pod, before: Pod) -> str:
         """Do nothing: hollow pods have no cgroup."""
         return ""
 
@@ -165,7 +165,7 @@ class HollowPodHost:
         """Yield a hollow container's made-up log, dated at its start, filtered by `options`."""
         prefix = f"{format_micro_time(record.started_at)} stdout F ".encode()
         lines = self.log_text(pod, record).encode().splitlines()
-        wanted, full = select([prefix + line + b"\n" for line in lines], options)
+        wanted, full = filter_log([prefix + line + b"\n" for line in lines], options)
         if wanted:
             yield wanted
         while options.follow and not full and await running():  # noqa: ASYNC110 - no task could set an event
@@ -180,14 +180,14 @@ class HollowPodHost:
 
 
 @dataclass(frozen=True, slots=True)
-class _Gathered:
+class _VolumeSources:
     """The objects that a pod's volumes are made from; `missing` names one that could not be read.
 
     `required` is False if only ServiceAccount tokens are missing while every master is dead:
     tokens are in no checkpoint, and most pods never use theirs. A later refresh adds them.
     """
 
-    sources: Sources
+    sources: ProjectionSources
     missing: str
     required: bool
 
@@ -215,7 +215,7 @@ class LinuxPodHost:
         references: ReferenceCache,
         services: Callable[[], Awaitable[Sequence[Service]]],
         tokens: TokenSource,
-        settings: PodSettings,
+        settings: NodePodSettings,
         node: NodeFacts,
         alone: Callable[[], bool],
         archive: LogArchive | None = None,
@@ -225,7 +225,7 @@ class LinuxPodHost:
         self._cgroups = cgroups
         self._archive = archive
         log_root = Path(settings.log_root)
-        self._logs = LogFiles(log_root, archive.keep) if archive else LogFiles(log_root)
+        self._logs = LogFiles(log_root, archive.archive_file) if archive else LogFiles(log_root)
         self._archiving = asyncio.Lock()  # pods that end together must not take every thread
         self._references = references
         self._services = services
@@ -238,16 +238,16 @@ class LinuxPodHost:
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Set up or refresh the pod's volumes, log directories and /etc/hosts."""
-        gathered = await self._sources(pod, pod_ips)
+        gathered = await self._gather_volume_sources(pod, pod_ips)
         check_size(pod, gathered.sources)
         # The call after the sandbox was made rewrites only volumes that have changed since.
         fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.used_volumes:
             # While no master answers, the volume keeps its earlier files.
-            keep = gathered.missing != "" and self._volumes.written(pod, volume)
+            keep = gathered.missing != "" and self._volumes.has_projected_files(pod, volume)
             try:
-                files = None if keep else await self._files(volume, pod, gathered)
+                files = None if keep else await self._volume_files(volume, pod, gathered)
                 if files is None or files != fresh.get(volume.name):
                     await self._volumes.set_up(pod, volume, files)
                 written[volume.name] = files
@@ -259,21 +259,25 @@ class LinuxPodHost:
             self._before_sandbox[pod.metadata.uid] = written
         await asyncio.to_thread(self._prepare_files, pod, pod_ips)
 
-    async def _files(
-        self, volume: Volume, pod: Pod, gathered: _Gathered
+    async def _volume_files(
+        self, volume: Volume, pod: Pod, gathered: _VolumeSources
     ) -> list[VolumeFile] | None:
         """Return the files to write into a volume; None if there are none to write.
 
         A volume that an earlier agent wrote keeps its files while its new certificates are pending.
         """
         try:
-            found = await self._certificates.contents(pod, volume) if self._certificates else {}
-        except PendingError:
-            if self._volumes.written(pod, volume):
+            found = (
+                await self._certificates.projection_contents(pod, volume)
+                if self._certificates
+                else {}
+            )
+        except CertificatePendingError:
+            if self._volumes.has_projected_files(pod, volume):
                 return None
             raise
         sources = replace(gathered.sources, certificates=found)
-        return _render(volume, pod, replace(gathered, sources=sources))
+        return _render_volume_files(volume, pod, replace(gathered, sources=sources))
 
     def _prepare_files(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         logs = self._logs.directory(pod_ref(pod))
@@ -281,7 +285,7 @@ class LinuxPodHost:
         for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
             (logs / container.name).mkdir(parents=True, exist_ok=True)
         if self._archive is not None:
-            self._archive.describe([pod])
+            self._archive.write_pod_metadata([pod])
         if pod.spec.host_network:
             of_node = Path("/etc/hosts").read_text(errors="replace")
             self._volumes.write_hosts(pod.metadata.uid, host_network_hosts_file(pod, of_node))
@@ -289,12 +293,12 @@ class LinuxPodHost:
             text = hosts_file(pod, pod_ips, self._settings)
             self._volumes.write_hosts(pod.metadata.uid, text)
 
-    async def _sources(self, pod: Pod, pod_ips: tuple[str, ...]) -> _Gathered:
+    async def _gather_volume_sources(self, pod: Pod, pod_ips: tuple[str, ...]) -> _VolumeSources:
         """Return the objects and tokens that the pod's volumes are made from."""
-        references, tokens = References({}, {}), dict[TokenProjection, str]()
+        references, tokens = ReferencedObjects({}, {}), dict[TokenProjection, str]()
         missing, required = "", True
         try:
-            references = await self._refer(pod)
+            references = await self._get_references(pod)
             for wanted in wanted_tokens(pod):
                 required = False
                 tokens[wanted] = await self._tokens.token(pod, wanted)
@@ -302,27 +306,29 @@ class LinuxPodHost:
             missing, required = str(error), required or not self._alone()
         except StatusError as error:
             missing, required = str(error), True
-        return _Gathered(Sources(references, self._node, pod_ips, tokens), missing, required)
+        return _VolumeSources(
+            ProjectionSources(references, self._node, pod_ips, tokens), missing, required
+        )
 
-    async def _refer(self, pod: Pod) -> References:
+    async def _get_references(self, pod: Pod) -> ReferencedObjects:
         meta = pod.metadata
         return await self._references.references(meta.uid, meta.namespace, wanted_objects(pod))
 
-    async def container(
+    async def prepare_container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
-    ) -> Prepared:
+    ) -> ContainerInputs:
         """Return the environment variables and mounts for one run (`attempt`) of a container."""
-        references = await self._refer(pod)
+        references = await self._get_references(pod)
         try:
             references = replace(references, services=await self._services())
         except UnavailableError:
-            if not pod.static:  # a static pod must start on a node that has never seen a master
+            if not pod.is_static:  # a static pod must start on a node that has never seen a master
                 raise
         if any(v.value_from and v.value_from.file_key_ref for v in container.env):
             references = replace(references, files=await self._env_files(pod, container))
         env = environment(pod, container, references, self._node, pod_ips)
         mounts = await self._volumes.mounts(pod, container, attempt, env)
-        return Prepared(env, mounts)
+        return ContainerInputs(env, mounts)
 
     async def _env_files(
         self, pod: Pod, container: Container
@@ -338,9 +344,14 @@ class LinuxPodHost:
         """Return the pod's credentials for `image`, and the names of missing pull Secrets."""
         if not pod.spec.image_pull_secrets:
             return [], []
-        secrets = (await self._refer(pod)).secrets
+        secrets = (await self._get_references(pod)).secrets
         names = [ref.name for ref in pod.spec.image_pull_secrets if ref.name]
-        auths = [auth for n in names if n in secrets for auth in logins(secrets[n].data, image)]
+        auths = [
+            auth
+            for n in names
+            if n in secrets
+            for auth in credentials_from_secret(secrets[n].data, image)
+        ]
         return auths, [name for name in names if name not in secrets]
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
@@ -348,27 +359,27 @@ class LinuxPodHost:
 
         If it is empty and the container failed, FallbackToLogsOnError gives the end of the log.
         """
-        path = self._volumes.message_file(pod.metadata.uid, record.name, record.attempt)
-        text = await asyncio.to_thread(_read_end, path, MAX_MESSAGE)
+        path = self._volumes.termination_message_path(pod.metadata.uid, record.name, record.attempt)
+        text = await asyncio.to_thread(_read_tail, path, MAX_MESSAGE)
         fallback = record.annotations.get(MESSAGE_POLICY) == "FallbackToLogsOnError"
         if not text and fallback and record.exit_code != 0:
             file = self._logs.path(pod_ref(pod), record.name, record.attempt)
             text = await asyncio.to_thread(tail_of_log, file, MAX_LOG_LINES, MAX_LOG_MESSAGE)
         return text
 
-    async def limit(self, pod: Pod, before: Pod) -> str:
+    async def apply_cgroup_limits(self, pod: Pod, before: Pod) -> str:
         """Make or update the pod's cgroup."""
         return await self._cgroups.ensure(pod, before)
 
     def link_logs(self, runtime: RuntimePod) -> None:
         """Make the links in /var/log/containers."""
-        self._logs.link(runtime)
+        self._logs.create_symlinks(runtime)
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
         """Archive and delete the logs of a container's run, and delete its termination message."""
         async with self._archiving:
             await asyncio.to_thread(self._logs.remove, pod, container, attempt)
-        message = self._volumes.message_file(pod.uid, container, attempt)
+        message = self._volumes.termination_message_path(pod.uid, container, attempt)
         await asyncio.to_thread(message.unlink, missing_ok=True)
 
     def read_log(
@@ -392,14 +403,16 @@ class LinuxPodHost:
         await self._volumes.remove(ref.uid)  # last: an orphan is found by its directory
 
 
-def _render(volume: Volume, pod: Pod, gathered: _Gathered) -> list[VolumeFile] | None:
+def _render_volume_files(
+    volume: Volume, pod: Pod, gathered: _VolumeSources
+) -> list[VolumeFile] | None:
     from_api = any(s is not None for s in (volume.config_map, volume.secret, volume.projected))
     if from_api and gathered.missing and gathered.required:
         raise MountError(gathered.missing)
     return render_volume(volume, pod, gathered.sources)
 
 
-def _read_end(path: Path, limit: int) -> str:
+def _read_tail(path: Path, limit: int) -> str:
     try:
         with path.open("rb") as file:
             file.seek(0, 2)

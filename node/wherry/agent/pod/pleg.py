@@ -60,7 +60,7 @@ class Pleg:
         self._quick = 0
         self.relist = asyncio.Event()
 
-    def seen(self, runtime: RuntimePod) -> None:
+    def record_baseline(self, runtime: RuntimePod) -> None:
         """Remember the pod state that a worker has read, as the baseline for the next relist."""
         uid = runtime.pod.uid
         self.forget(uid)
@@ -104,7 +104,7 @@ class Pleg:
             began = now()
             try:
                 with _DURATION.time():
-                    await self._compare()
+                    await self._relist()
                 failing = False
             except (UnavailableError, RuntimeRefusedError) as error:
                 log.log(logging.DEBUG if failing else logging.WARNING, "relist: %s", error)
@@ -112,7 +112,7 @@ class Pleg:
                 self._prints.clear()  # the runtime's return ends the back-off of every worker
             await asyncio.sleep(RECONNECT_S / 10)
 
-    async def _compare(self) -> None:
+    async def _relist(self) -> None:
         actual = {p.pod.uid: p for p in await self._runtime.list_pods()}
         for uid, worker in self._workers.items():
             if _fingerprint(actual.pop(uid, RuntimePod(worker.ref))) != self._prints.get(uid):

@@ -12,9 +12,9 @@ from random import Random
 from typing import Final, Generic, TypeVar
 
 from wherry.agent.pod.checkpoint import Checkpoint
-from wherry.agent.spec.environment import References
+from wherry.agent.spec.environment import ReferencedObjects
 from wherry.agent.spec.views import ConfigMap, Secret
-from wherry.agent.storage.projection import Wanted
+from wherry.agent.storage.projection import ReferencedNames
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import CONFIG_MAP, SECRET, Kind
 from wherry.client.api import Api
@@ -27,7 +27,7 @@ T = TypeVar("T", ConfigMap, Secret)
 
 
 @dataclass(slots=True)
-class _Held(Generic[T]):
+class _WatchedObject(Generic[T]):
     informer: Informer[T]
     task: "asyncio.Task[None]"
     holders: set[str] = field(default_factory=set)
@@ -55,8 +55,8 @@ class ReferenceCache:
         self._checkpoint = checkpoint
         self._rng = rng
         self._changed = changed
-        self._config_maps: dict[str, _Held[ConfigMap]] = {}
-        self._secrets: dict[str, _Held[Secret]] = {}
+        self._config_maps: dict[str, _WatchedObject[ConfigMap]] = {}
+        self._secrets: dict[str, _WatchedObject[Secret]] = {}
         self._tasks: asyncio.TaskGroup | None = None
         self._unsaved: dict[tuple[type, str], ConfigMap | Secret] = {}
         self._arrived = asyncio.Event()
@@ -70,7 +70,9 @@ class ReferenceCache:
                 while self._unsaved:
                     await self._checkpoint.save_object(self._unsaved.pop(next(iter(self._unsaved))))
 
-    async def references(self, uid: str, namespace: str, wanted: Wanted) -> References:
+    async def references(
+        self, uid: str, namespace: str, wanted: ReferencedNames
+    ) -> ReferencedObjects:
         """Return the `wanted` ConfigMaps and Secrets of pod `uid`; watch them until `release`.
 
         Raises:
@@ -78,33 +80,35 @@ class ReferenceCache:
         """
         maps = {}
         for name in sorted(wanted.config_maps):
-            held = self._hold(self._config_maps, CONFIG_MAP, ConfigMap, namespace, name, uid)
-            found = await self._value(held, f"{namespace}/{name}")
+            held = self._ensure_watch(
+                self._config_maps, CONFIG_MAP, ConfigMap, namespace, name, uid
+            )
+            found = await self._wait_for_object(held, f"{namespace}/{name}")
             if found is None and not held.informer.synced.is_set():
                 found = await self._checkpoint.load_config_map(namespace, name)
-                _known(found, CONFIG_MAP, name)
+                _require_synced(found, CONFIG_MAP, name)
             if found is not None:
                 maps[name] = found
         secrets = {}
         for name in sorted(wanted.secrets):
-            kept = self._hold(self._secrets, SECRET, Secret, namespace, name, uid)
-            secret = await self._value(kept, f"{namespace}/{name}")
+            kept = self._ensure_watch(self._secrets, SECRET, Secret, namespace, name, uid)
+            secret = await self._wait_for_object(kept, f"{namespace}/{name}")
             if secret is None and not kept.informer.synced.is_set():
                 secret = await self._checkpoint.load_secret(namespace, name)
-                _known(secret, SECRET, name)
+                _require_synced(secret, SECRET, name)
             if secret is not None:
                 secrets[name] = secret
-        return References(maps, secrets)
+        return ReferencedObjects(maps, secrets)
 
-    def _hold(
+    def _ensure_watch(
         self,
-        table: dict[str, _Held[T]],
+        table: dict[str, _WatchedObject[T]],
         kind: Kind,
         view: type[T],
         namespace: str,
         name: str,
         uid: str,
-    ) -> _Held[T]:
+    ) -> _WatchedObject[T]:
         key = f"{namespace}/{name}"
         held = table.get(key)
         if held is None:
@@ -118,13 +122,15 @@ class ReferenceCache:
                 fields=f"metadata.name={name}",
                 rng=self._rng,
             )
-            informer.add_listener(lambda _, new: self._seen(table, key, new))
-            held = _Held(informer, self._tasks.create_task(informer.run()))
+            informer.add_listener(lambda _, new: self._on_object_changed(table, key, new))
+            held = _WatchedObject(informer, self._tasks.create_task(informer.run()))
             table[key] = held
         held.holders.add(uid)
         return held
 
-    def _seen(self, table: dict[str, _Held[T]], key: str, new: T | None) -> None:
+    def _on_object_changed(
+        self, table: dict[str, _WatchedObject[T]], key: str, new: T | None
+    ) -> None:
         held = table.get(key)
         if new is not None and held is not None:
             self._unsaved[type(new), key] = new
@@ -135,7 +141,7 @@ class ReferenceCache:
                 self._changed(uid)
 
     @staticmethod
-    async def _value(held: _Held[T], key: str) -> T | None:
+    async def _wait_for_object(held: _WatchedObject[T], key: str) -> T | None:
         try:
             async with asyncio.timeout(0 if held.waited else FIRST_ANSWER_S):
                 await held.informer.synced.wait()
@@ -150,7 +156,7 @@ class ReferenceCache:
         await self._release(self._secrets, Secret, uid)
 
     async def _release(
-        self, table: dict[str, _Held[T]], view: type[ConfigMap] | type[Secret], uid: str
+        self, table: dict[str, _WatchedObject[T]], view: type[ConfigMap] | type[Secret], uid: str
     ) -> None:
         for key, held in list(table.items()):
             held.holders.discard(uid)
@@ -161,7 +167,7 @@ class ReferenceCache:
                 await self._checkpoint.forget_object(view, key)
 
 
-def _known(found: ConfigMap | Secret | None, kind: Kind, name: str) -> None:
+def _require_synced(found: ConfigMap | Secret | None, kind: Kind, name: str) -> None:
     if found is None:
         raise UnavailableError(
             f'failed to sync {kind.kind.lower()} cache for "{name}": timed out waiting for the condition'

@@ -8,20 +8,20 @@ old and its new limits: from 200m and 1Gi to 400m and 512Mi it passes through 40
 from dataclasses import replace
 
 from wherry.agent.plugins.events import PodEvents
-from wherry.agent.pod.actions import NodeServices
-from wherry.agent.pod.failures import Failures
-from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
+from wherry.agent.pod.actions import NodeDependencies
+from wherry.agent.pod.failures import PodFailures
+from wherry.agent.pod.lifecycle.plan import PodSnapshot, ResizeContainer
 from wherry.agent.pod.lifecycle.resize import (
-    as_running,
+    containers_to_resize,
     pod_level_key,
     resize_key,
-    resize_pending,
-    wanted,
+    resize_pending_reason,
+    with_actual_resources,
 )
-from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.pod.lifecycle.state import termination_reason
 from wherry.agent.resources.cgroups.values import container_resources
-from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
-from wherry.agent.spec.resources import NO_RESOURCES, NodeSize, memory_bytes
+from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, has_exited
+from wherry.agent.spec.resources import NO_RESOURCES, CpuAndMemory, memory_bytes
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 
@@ -29,7 +29,7 @@ from wherry.api.objects import ResourceRequirements
 class Resizer:
     """Resizes one pod; `applied` has the resources that the runtime was given, by container id."""
 
-    def __init__(self, node: NodeServices, events: PodEvents, failures: Failures) -> None:
+    def __init__(self, node: NodeDependencies, events: PodEvents, failures: PodFailures) -> None:
         self._node = node
         self._events = events
         self._failures = failures
@@ -39,33 +39,37 @@ class Resizer:
         self._limit_failure = ""
         self.applied: dict[str, ResourceRequirements] = {}
 
-    def others(self, pod: Pod | None, runtime: RuntimePod) -> NodeSize:
+    def reserved_by_other_pods(self, pod: Pod | None, runtime: RuntimePod) -> CpuAndMemory:
         """Return the resources reserved by the node's other pods; zero unless `pod` is resized."""
-        if pod is None or as_running(pod, runtime, self.applied) is pod:
-            return NodeSize()
+        if pod is None or with_actual_resources(pod, runtime, self.applied) is pod:
+            return CpuAndMemory()
         return self._node.others(pod.metadata.uid)
 
-    async def fit(self, snapshot: Snapshot) -> None:
+    async def fit_pod_cgroup(self, snapshot: PodSnapshot) -> None:
         """Set the limits of the pod's cgroup; called before the actions of each plan."""
-        if (pod := snapshot.pod) is None or ending(snapshot) is not None:
+        if (pod := snapshot.pod) is None or termination_reason(snapshot) is not None:
             return
         known = {c.id for c in snapshot.runtime.containers}
         self.applied = {i: r for i, r in self.applied.items() if i.rpartition("/")[2] in known}
-        self._note_pod_level(snapshot.runtime, pod.status.resources or pod.spec.resources)
-        running = as_running(pod, snapshot.runtime, self.applied)
+        self._record_pod_level_resources(
+            snapshot.runtime, pod.status.resources or pod.spec.resources
+        )
+        running = with_actual_resources(pod, snapshot.runtime, self.applied)
         granted = running
-        if running is not pod and not resize_pending(snapshot, pod)[0]:
+        if running is not pod and not resize_pending_reason(snapshot, pod)[0]:
             granted = pod
-            changes = wanted(pod, snapshot.runtime, self.applied)
+            changes = containers_to_resize(pod, snapshot.runtime, self.applied)
             self._replaced = (self._replaced & known) | {c.record.id for c in changes if c.restart}
         self.granted = granted
-        failure = await self._node.host.limit(granted, running)
+        failure = await self._node.host.apply_cgroup_limits(granted, running)
         if failure and failure != self._limit_failure:
             text = f"The limits of the pod as a whole are not enforced: {failure}"
-            self._events.pod("Warning", "PodLimitsNotEnforced", text)
+            self._events.record_pod_event("Warning", "PodLimitsNotEnforced", text)
         self._limit_failure = failure
 
-    def _note_pod_level(self, runtime: RuntimePod, given: ResourceRequirements | None) -> None:
+    def _record_pod_level_resources(
+        self, runtime: RuntimePod, given: ResourceRequirements | None
+    ) -> None:
         """Record `given` as the pod-level resources of each container that has no record yet.
 
         None is recorded too, as empty resources, because a resize may add some later.
@@ -73,17 +77,20 @@ class Resizer:
         for container in runtime.containers:
             self.applied.setdefault(pod_level_key(container.id), given or NO_RESOURCES)
 
-    def mark(self, runtime: RuntimePod) -> RuntimePod:
+    def mark_replaced_containers(self, runtime: RuntimePod) -> RuntimePod:
         """Return `runtime` with `replaced` set on the containers that were stopped for a resize.
 
         Such containers have neither finished nor crashed.
         """
         if self.granted is not None:
-            self._note_pod_level(runtime, self.granted.spec.resources)  # new ones have these
+            self._record_pod_level_resources(
+                runtime, self.granted.spec.resources
+            )  # new ones have these
         if not self._replaced:
             return runtime
         marked = (
-            replace(c, replaced=c.id in self._replaced and ended(c)) for c in runtime.containers
+            replace(c, replaced=c.id in self._replaced and has_exited(c))
+            for c in runtime.containers
         )
         return replace(runtime, containers=tuple(marked))
 
@@ -92,18 +99,20 @@ class Resizer:
         pod = self.granted
         if pod is None or (container := pod.container(action.name)) is None:
             return
-        if failure := await self._update(pod, container, action.id):
+        if failure := await self._update_container_resources(pod, container, action.id):
             self._failures.add(resize_key(action.id), "Error", failure)
-            self._events.container(pod, container, "Warning", "ResizeError", failure)
+            self._events.record_container_event(pod, container, "Warning", "ResizeError", failure)
             return
-        self._failures.end(resize_key(action.id))
+        self._failures.clear_failure(resize_key(action.id))
         self.applied[action.id] = container.resources
         if pod.spec.resources is not None:
             self.applied[pod_level_key(action.id)] = pod.spec.resources
         text = f"Container {container.name} was resized"
-        self._events.container(pod, container, "Normal", "Resized", text)
+        self._events.record_container_event(pod, container, "Normal", "Resized", text)
 
-    async def _update(self, pod: Pod, container: Container, container_id: str) -> str:
+    async def _update_container_resources(
+        self, pod: Pod, container: Container, container_id: str
+    ) -> str:
         runtime, limit = self._node.runtime, memory_bytes(container.resources.limits)
         resources = container_resources(pod, container, self._node.settings.node_memory_bytes)
         pod_limit = memory_bytes(pod.spec.resources.limits) if pod.spec.resources else 0

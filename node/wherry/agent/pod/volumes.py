@@ -32,14 +32,14 @@ class PodVolumes:
         self._outdated = False
         self._prepared_for: str | None = None
 
-    def outdate(self) -> None:
+    def mark_stale(self) -> None:
         """Mark the volumes for a refresh, because a source such as a ConfigMap has changed.
 
         The mark also holds if the volumes are being set up right now.
         """
         self._outdated = True
 
-    def made_for(self, sandbox: Sandbox) -> bool:
+    def is_set_up_for(self, sandbox: Sandbox) -> bool:
         """Tell whether the volumes were last set up for `sandbox`, and so with its pod IPs."""
         return self._prepared_for == sandbox.id
 
@@ -53,12 +53,12 @@ class PodVolumes:
         try:
             await self._host.prepare(pod, pod_ips)
         except MountError as error:
-            self._events.pod("Warning", "FailedMount", str(error))
+            self._events.record_pod_event("Warning", "FailedMount", str(error))
             raise
         self._prepared_for = sandbox.id if sandbox is not None else None
 
     @contextlib.asynccontextmanager
-    async def for_sandbox(
+    async def around_sandbox_creation(
         self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...]
     ) -> AsyncIterator[None]:
         """Set up the pod's volumes around a block that creates a sandbox in place of `before`.
@@ -75,7 +75,7 @@ class PodVolumes:
             await self.prepare(pod, before, pod_ips)
             yield
             return
-        beside = asyncio.ensure_future(self._try(pod, pod_ips))
+        beside = asyncio.ensure_future(self._try_prepare(pod, pod_ips))
         try:
             yield
         except asyncio.CancelledError:
@@ -84,7 +84,7 @@ class PodVolumes:
         finally:
             await beside  # also after a refusal: the next attempt must not write beside it
 
-    async def _try(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+    async def _try_prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         with contextlib.suppress(MountError):
             await self._host.prepare(pod, pod_ips)
 

@@ -17,23 +17,28 @@ from prometheus_client import Histogram
 from wherry.agent.images.puller import ImageError
 from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
-from wherry.agent.pod.actions import ContainerActions, NodeServices
-from wherry.agent.pod.failures import CrashLoops, Failures, begin_image_backoff
+from wherry.agent.pod.actions import ContainerActions, NodeDependencies
+from wherry.agent.pod.failures import CrashLoopReporter, PodFailures, begin_image_backoff
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
-    Plan,
+    PodSnapshot,
     RemoveContainer,
     RemoveSandbox,
     ResizeContainer,
     RunSandbox,
-    Snapshot,
     StartContainer,
     StopSandbox,
+    SyncPlan,
 )
-from wherry.agent.pod.lifecycle.state import ending, ends_sooner, only_status, other_images
+from wherry.agent.pod.lifecycle.state import (
+    containers_with_new_image,
+    hastens_deletion,
+    is_status_only_update,
+    termination_reason,
+)
 from wherry.agent.pod.lifecycle.sync import sync_pod
-from wherry.agent.pod.lifecycle.termination import alive
+from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.pod.resizer import Resizer
 from wherry.agent.pod.status.reporter import PodReporter
 from wherry.agent.pod.volumes import PodVolumes
@@ -42,7 +47,11 @@ from wherry.agent.runtime.cache import RuntimeCache
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.environment import ContainerConfigError
-from wherry.agent.spec.resources import NodeSize, as_reported, size_of
+from wherry.agent.spec.resources import (
+    CpuAndMemory,
+    requested_cpu_and_memory,
+    with_status_resources,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.api.errors import WherryError
@@ -67,7 +76,9 @@ _STARTS: Final = Histogram(
 class PodWorker:
     """Runs one pod; `run` ends when the pod is gone from the API and from the node."""
 
-    def __init__(self, ref: PodRef, node: NodeServices, seen: Callable[[RuntimePod], None]) -> None:
+    def __init__(
+        self, ref: PodRef, node: NodeDependencies, seen: Callable[[RuntimePod], None]
+    ) -> None:
         self.ref = ref
         self._node = node
         self._seen = seen
@@ -77,13 +88,13 @@ class PodWorker:
         self._ending_since: float | None = None
         self._wake = asyncio.Event()
         self._interrupt = asyncio.Event()
-        self._failures = Failures(node.clock)
+        self._failures = PodFailures(node.clock)
         self._rejection: Rejection | None = None
         self._suspend_by: float | None = None
         self._stopped: set[str] = set()
         self._events = PodEvents(ref, node.event)
         self._resizer = Resizer(node, self._events, self._failures)
-        self._crash_loops = CrashLoops(self._events)
+        self._crash_loops = CrashLoopReporter(self._events)
         self._volumes = PodVolumes(node.host, node.clock, self._events)
         self._tasks = asyncio.TaskGroup()
         self._containers = ContainerActions(node, self._events, self._tasks)
@@ -102,7 +113,7 @@ class PodWorker:
         return self._pod
 
     @property
-    def deleted(self) -> Pod | None:
+    def deleted_pod(self) -> Pod | None:
         """Return the last known state of the pod if it is gone from the API; otherwise None."""
         return self._last_seen if self._pod is None else None
 
@@ -112,30 +123,30 @@ class PodWorker:
         return self._rejection
 
     @property
-    def promised(self) -> NodeSize:
+    def reserved_resources(self) -> CpuAndMemory:
         """Return the cpu and memory that the pod reserves on the node; zero once it has ended."""
         pod = self._pod
         if pod is None or pod.status.phase in ("Succeeded", "Failed"):
-            return NodeSize()
-        return size_of(self._resizer.granted or as_reported(pod))
+            return CpuAndMemory()
+        return requested_cpu_and_memory(self._resizer.granted or with_status_resources(pod))
 
     def update(self, pod: Pod | None) -> None:
         """Give the worker the pod's latest state from the API; None means that it was deleted."""
         old, self._pod = self._pod, pod
         self._last_seen = pod or self._last_seen
         if pod is not None:
-            self._reporter.seen(pod)
-        if old is not None and ends_sooner(old, pod):
+            self._reporter.observe_conditions(pod)
+        if old is not None and hastens_deletion(old, pod):
             self._interrupt.set()
         if pod is not None and old is not None:
             if (old.status.phase, pod.status.phase) == ("Pending", "Running"):
                 _STARTS.observe(self._node.clock.monotonic() - self._first_seen_s)
             if old.mutable_metadata != pod.mutable_metadata:
-                self._volumes.outdate()
-            for name in other_images(old, pod):
-                self._failures.end(name)  # the pod has another image now: try at once
-        if not only_status(old, pod):
-            self.cache.outdate()
+                self._volumes.mark_stale()
+            for name in containers_with_new_image(old, pod):
+                self._failures.clear_failure(name)  # the pod has another image now: try at once
+        if not is_status_only_update(old, pod):
+            self.cache.invalidate()
         self._wake.set()
 
     def reject(self, rejection: Rejection) -> None:
@@ -154,12 +165,12 @@ class PodWorker:
 
     def wake(self) -> None:
         """Make the worker run another pass soon."""
-        self.cache.outdate()
+        self.cache.invalidate()
         self._wake.set()
 
     def references_changed(self) -> None:
         """Refresh volumes and retry failed starts, after a ConfigMap or Secret has changed."""
-        self._volumes.outdate()
+        self._volumes.mark_stale()
         self._failures.references_changed()
         self.wake()
 
@@ -179,7 +190,7 @@ class PodWorker:
                 self._wake.clear()
                 try:
                     with _PASSES.time():
-                        wake_at = await self._pass()
+                        wake_at = await self._sync_until_idle()
                     backoff.reset()
                     said = ""
                 except _ORDINARY as error:
@@ -189,7 +200,7 @@ class PodWorker:
                         said = line
                         log.warning("%s", line)
                     if self._pod is not None:
-                        self._events.pod("Warning", "FailedSync", str(error))
+                        self._events.record_pod_event("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
                 except Exception:  # a bug that one pod meets must not stop the others
                     log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
@@ -204,25 +215,25 @@ class PodWorker:
             async with asyncio.timeout(timeout_s):
                 await self._wake.wait()
         except TimeoutError:
-            self.cache.outdate()
+            self.cache.invalidate()
 
     # -- look and decide ----------------------------------------------------------------
 
-    async def _pass(self) -> float | None:
+    async def _sync_until_idle(self) -> float | None:
         """Sync the pod until no action is left; return the time of the next sync, or None."""
         while True:
-            await self._look()
+            await self._refresh_runtime_state()
             if self._pod is not None:
                 await self._node.checkpoint.save_pod(self._pod, self._rejection)
             self._interrupt.clear()  # the snapshot covers all requests until now
-            snapshot = self._observe()
+            snapshot = self._update_probes_and_snapshot()
             plan = sync_pod(snapshot)
-            await self._resizer.fit(snapshot)
+            await self._resizer.fit_pod_cgroup(snapshot)
             if plan.settled and not self.released.is_set():
                 for plugin in reversed(self._node.plugins):
                     await plugin.release(self.ref)
                 self.released.set()
-            if snapshot.suspend_by is not None and not alive(snapshot.runtime):
+            if snapshot.suspend_by is not None and not live_containers(snapshot.runtime):
                 self.suspended.set()
             if snapshot.pod is not None:
                 await self._reporter.report(snapshot, snapshot.pod, plan)
@@ -230,45 +241,45 @@ class PodWorker:
                 await self._cleanup()
                 return None
             if not plan.actions:
-                return await self._idle(snapshot, plan)
+                return await self._maintain_idle_pod(snapshot, plan)
             await self._perform(plan)
 
-    async def _look(self) -> None:
+    async def _refresh_runtime_state(self) -> None:
         if (found := await self.cache.refresh()) is not self.runtime:
-            self.runtime = self._resizer.mark(found)
+            self.runtime = self._resizer.mark_replaced_containers(found)
             self._seen(self.runtime)
 
-    def _observe(self) -> Snapshot:
+    def _update_probes_and_snapshot(self) -> PodSnapshot:
         """Start and stop probes and hooks for the running containers; return a new snapshot."""
         snapshot, pod = self._snapshot(), self._last_seen
-        why = ending(snapshot)
+        why = termination_reason(snapshot)
         if self._ending_since is not None:  # the clock may have been set back
             self._ending_since = min(self._ending_since, snapshot.now)
         if why is not None and self._ending_since is None:
             self._ending_since = snapshot.now
             if pod is not None and why.reason == "DeadlineExceeded" != pod.status.reason:
-                self._events.pod("Normal", why.reason, why.message)
+                self._events.record_pod_event("Normal", why.reason, why.message)
         if pod is not None:
-            pod_ip, running = self._pod_ip(pod), alive(self.runtime)
+            pod_ip, running = self._pod_ip(pod), live_containers(self.runtime)
             stop = why is not None or snapshot.suspend_by is not None
             self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=stop)
-            self._containers.keep_pre_stops({record.id for record in running})
+            self._containers.cancel_stale_pre_stops({record.id for record in running})
             for record in running if stop else ():  # of sidecars too, before their turn
                 self._containers.begin_pre_stop(pod, record.name, record.id, pod_ip)
-        if why or snapshot.unhealthy or snapshot.started != self._prober.started:
+        if why or snapshot.unhealthy or snapshot.started != self._prober.started_container_ids:
             snapshot = self._snapshot()
-        self._crash_loops.note(snapshot)
+        self._crash_loops.record_backoff_events(snapshot)
         return snapshot
 
-    def _snapshot(self) -> Snapshot:
+    def _snapshot(self) -> PodSnapshot:
         now = self._node.clock.now()
-        return Snapshot(
-            pod=self._reporter.current(self._pod) if self._pod is not None else None,
+        return PodSnapshot(
+            pod=self._reporter.with_reported_status(self._pod) if self._pod is not None else None,
             runtime=self.runtime,
             now=now,
-            failures=self._failures.all,
+            failures=self._failures.by_container,
             unhealthy=dict(self._prober.unhealthy),
-            started=self._prober.started,
+            started=self._prober.started_container_ids,
             stopped=frozenset(self._stopped),
             rejection=self._rejection,
             last_seen=self._last_seen,
@@ -276,7 +287,7 @@ class PodWorker:
             suspend_by=self._suspend_by,
             applied=dict(self._resizer.applied),
             size=self._node.settings.allocatable,
-            others=self._resizer.others(self._pod, self.runtime),
+            others=self._resizer.reserved_by_other_pods(self._pod, self.runtime),
         )
 
     def _pod_ips(self, pod: Pod) -> tuple[str, ...]:
@@ -287,10 +298,10 @@ class PodWorker:
     def _pod_ip(self, pod: Pod) -> str:
         return next(iter(self._pod_ips(pod)), "")
 
-    async def _idle(self, snapshot: Snapshot, plan: Plan) -> float | None:
+    async def _maintain_idle_pod(self, snapshot: PodSnapshot, plan: SyncPlan) -> float | None:
         """Refresh volumes and image back-offs of an idle pod; return the next sync time or None."""
         pod = snapshot.pod
-        if pod is None or plan.settled or ending(snapshot) is not None:
+        if pod is None or plan.settled or termination_reason(snapshot) is not None:
             return plan.wake_at
         refresh_at, sandbox = None, self.runtime.sandbox
         if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
@@ -301,7 +312,7 @@ class PodWorker:
 
     # -- act ----------------------------------------------------------------------------
 
-    async def _perform(self, plan: Plan) -> None:
+    async def _perform(self, plan: SyncPlan) -> None:
         """Perform the plan's actions; an interrupt ends them early."""
         if self._interrupt.is_set():
             return
@@ -315,7 +326,7 @@ class PodWorker:
         if errors:
             raise errors[0]
 
-    async def _report_until_interrupt(self, plan: Plan) -> None:
+    async def _report_until_interrupt(self, plan: SyncPlan) -> None:
         """Keep reporting the pod's status during a long action, until the worker is interrupted.
 
         Examples of long actions are an image pull and a grace period.
@@ -326,8 +337,11 @@ class PodWorker:
             with contextlib.suppress(*_ORDINARY):  # the next pass meets the error again
                 # A container that is being started must not be seen before its postStart hook ends.
                 if all(isinstance(action, KillContainer) for action in plan.actions):
-                    await self._look()
-                if alive(self.runtime) and (snapshot := self._observe()).pod is not None:
+                    await self._refresh_runtime_state()
+                if (
+                    live_containers(self.runtime)
+                    and (snapshot := self._update_probes_and_snapshot()).pod is not None
+                ):
                     await self._reporter.report(snapshot, snapshot.pod, plan)
 
     async def _perform_all(
@@ -337,23 +351,23 @@ class PodWorker:
             kills = [a for a in actions if isinstance(a, KillContainer)]
             async with asyncio.TaskGroup() as tasks:
                 for kill in kills:
-                    tasks.create_task(self._kill(kill, errors))
+                    tasks.create_task(self._kill_container(kill, errors))
             for action in actions:
-                if not isinstance(action, KillContainer) and not await self._act(action):
+                if not isinstance(action, KillContainer) and not await self._perform_action(action):
                     return
         except _ORDINARY as error:
             errors.append(error)
         finally:
-            self.cache.acted(len(actions))
+            self.cache.invalidate_after_actions(len(actions))
 
-    async def _act(self, action: Action) -> bool:
+    async def _perform_action(self, action: Action) -> bool:
         """Perform one action; return False if the runtime must be read again before any more."""
         runtime = self._node.runtime
         match action:
             case RunSandbox(attempt):
                 return await self._run_sandbox(attempt)
             case StartContainer():
-                return await self._start(action)
+                return await self._start_container(action)
             case StopSandbox(sandbox_id):
                 await runtime.stop_sandbox(sandbox_id)
                 self._stopped.add(sandbox_id)
@@ -364,7 +378,7 @@ class PodWorker:
                 await self._node.host.remove_log(self.ref, name, attempt)
             case ResizeContainer():
                 await self._resizer.resize(action)
-                self._volumes.outdate()
+                self._volumes.mark_stale()
             case KillContainer():
                 raise AssertionError("kills are performed together, before")
         return True
@@ -374,27 +388,27 @@ class PodWorker:
         if pod is None:
             return False
         if attempt > 0:
-            self._events.pod(
+            self._events.record_pod_event(
                 "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
             )
         try:
             for plugin in self._node.plugins:
                 await plugin.prepare(pod)
             before = self.runtime.sandbox
-            async with self._volumes.for_sandbox(pod, before, self._pod_ips(pod)):
+            async with self._volumes.around_sandbox_creation(pod, before, self._pod_ips(pod)):
                 made = await self._containers.run_sandbox(pod, attempt, before)
             if before is None:
-                self.cache.made(made)
+                self.cache.record_created(made)
         except MountError as error:
             self._failures.add("", "FailedMount", str(error))
         except PrepareError as error:
-            self._events.pod("Warning", error.reason, str(error))
+            self._events.record_pod_event("Warning", error.reason, str(error))
             self._failures.add("", error.reason, str(error))
         else:
-            self._failures.end("")
+            self._failures.clear_failure("")
         return False
 
-    async def _start(self, action: StartContainer) -> bool:
+    async def _start_container(self, action: StartContainer) -> bool:
         """Start a container, recording any failure; return whether the plan may continue.
 
         A failure still returns True, so that it does not keep the pod's other containers waiting.
@@ -410,10 +424,10 @@ class PodWorker:
                     await plugin.sandbox_ready(pod, sandbox)
             late = container in pod.spec.ephemeral_containers
             # Again with the address: /etc/hosts, downward API.
-            if late or not self._volumes.made_for(sandbox):
+            if late or not self._volumes.is_set_up_for(sandbox):
                 await self._volumes.prepare(pod, sandbox, self._pod_ips(pod))
             made = await self._containers.start(pod, sandbox, container, action, self._pod_ips(pod))
-            self.cache.made(made)
+            self.cache.record_created(made)
         except ImageError as error:
             retry_at = self._node.images.retry_at(self.ref.uid, error.image)
             self._failures.add_pull(name, error, retry_at)
@@ -426,10 +440,12 @@ class PodWorker:
             self._failures.add(name, error.reason, str(error), error.retry_at)
             self._container_event(container, "Warning", "Failed", f"Error: {error}")
         else:
-            self._failures.end(name)
+            self._failures.clear_failure(name)
         return True
 
-    async def _kill(self, action: KillContainer, errors: list[WherryError | OSError]) -> None:
+    async def _kill_container(
+        self, action: KillContainer, errors: list[WherryError | OSError]
+    ) -> None:
         pod = self._last_seen
         try:
             await self._containers.kill(pod, action, self._pod_ip(pod) if pod is not None else "")
@@ -439,10 +455,10 @@ class PodWorker:
     async def _cleanup(self) -> None:
         await self._node.host.cleanup(self.ref)
         await self._node.checkpoint.forget_pod(self.ref.uid)
-        self._node.images.forget(self.ref.uid)
+        self._node.images.forget_backoffs(self.ref.uid)
         self._node.statuses.forget(self.ref.uid)
         self._removed = True
 
     def _container_event(self, container: Container, type_: str, reason: str, message: str) -> None:
         if self._pod is not None:
-            self._events.container(self._pod, container, type_, reason, message)
+            self._events.record_container_event(self._pod, container, type_, reason, message)

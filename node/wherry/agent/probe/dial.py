@@ -28,7 +28,7 @@ class Dialer:
     pod_ip: str = ""
     netns: str = ""
 
-    def enters(self, host: str | None) -> bool:
+    def uses_pod_netns(self, host: str | None) -> bool:
         """Tell whether connections to `host` are made from inside the pod's network namespace."""
         return bool(self.netns) and host == self.pod_ip
 
@@ -36,7 +36,7 @@ class Dialer:
         self, host: str | None, port: int, context: ssl.SSLContext | None = None
     ) -> Streams:
         """Open a TCP connection, as `asyncio.open_connection` does."""
-        if not self.enters(host):
+        if not self.uses_pod_netns(host):
             return await asyncio.open_connection(host, port, ssl=context)
         made = _socket_in(self.netns, socket.AF_INET6 if ":" in self.pod_ip else socket.AF_INET)
         try:
@@ -81,21 +81,21 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 def _socket_in(netns: str, family: int) -> socket.socket:
     """Create a socket in the network namespace `netns`; the socket stays in that namespace."""
-    with inside(netns):
+    with in_network_namespace(netns):
         return socket.socket(family)
 
 
 @contextmanager
-def inside(netns: str) -> Iterator[None]:
+def in_network_namespace(netns: str) -> Iterator[None]:
     """Move this thread into a network namespace for a block, in which nothing may be awaited."""
     with Path("/proc/thread-self/ns/net").open("rb") as own, Path(netns).open("rb") as other:
-        _enter(other.fileno())
+        _setns(other.fileno())
         try:
             yield
         finally:
-            _enter(own.fileno())
+            _setns(own.fileno())
 
 
-def _enter(namespace: int) -> None:
+def _setns(namespace: int) -> None:
     if ctypes.CDLL(None, use_errno=True).setns(namespace, _CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -37,7 +37,7 @@ async def run_hook(
             )
             if port is None or not host:
                 return f"couldn't find address and port: {hook.http_get.port}"
-            await _tell(hook.http_get, host, port, dialer)
+            await _send_http_hook(hook.http_get, host, port, dialer)
             return ""
     except (RuntimeRefusedError, UnavailableError) as error:
         return str(error)
@@ -47,7 +47,7 @@ async def run_hook(
     return ""
 
 
-async def _tell(action: HttpGetAction, host: str, port: int, dialer: Dialer) -> None:
+async def _send_http_hook(action: HttpGetAction, host: str, port: int, dialer: Dialer) -> None:
     """Send the request of an `httpGet` hook; any HTTP status counts as success.
 
     As under the kubelet, HTTPS falls back to HTTP if the server speaks no TLS.
@@ -58,4 +58,6 @@ async def _tell(action: HttpGetAction, host: str, port: int, dialer: Dialer) -> 
         if action.scheme != "HTTPS" or not str(error).endswith(_NO_TLS):
             raise
         headers = [each for each in action.http_headers if each.name.lower() != "authorization"]
-        await _tell(replace(action, scheme="HTTP", http_headers=headers), host, port, dialer)
+        await _send_http_hook(
+            replace(action, scheme="HTTP", http_headers=headers), host, port, dialer
+        )

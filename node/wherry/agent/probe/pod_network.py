@@ -12,7 +12,7 @@ from typing import Final, Literal
 from dnslib import QTYPE, RCODE, DNSError, DNSRecord
 from dnslib.label import DNSLabelError
 
-from wherry.agent.probe.dial import inside
+from wherry.agent.probe.dial import in_network_namespace
 from wherry.agent.runtime.config import DnsSettings
 from wherry.api.dialing import dial_failure
 from wherry.api.objects.pod_network import Attempt, Socket, Sockets
@@ -24,7 +24,7 @@ _DNS_S: Final = 2.5
 _CONNECT_S: Final = 4.0
 
 
-def parse_table(name: str, lines: Iterable[str]) -> Iterator[Socket]:
+def parse_proc_net_table(name: str, lines: Iterable[str]) -> Iterator[Socket]:
     """Yield the listening TCP or unconnected UDP sockets in the `lines` of /proc/net/`name`."""
     for line in lines:
         _, local, _, state, *_ = line.split()
@@ -36,7 +36,7 @@ def parse_table(name: str, lines: Iterable[str]) -> Iterator[Socket]:
             yield Socket(int(port, 16), name[:3].upper(), str(plain))
 
 
-def sockets_of(netns: str) -> Sockets:
+def listening_sockets(netns: str) -> Sockets:
     """Return the listening sockets of the network namespace `netns`.
 
     The call blocks while the kernel walks all connections.
@@ -45,11 +45,11 @@ def sockets_of(netns: str) -> Sockets:
         OSError: the namespace has gone, or has more sockets than an answer holds.
     """
     found: set[Socket] = set()
-    with ExitStack() as files, inside(netns):
+    with ExitStack() as files, in_network_namespace(netns):
         for name in _UNCONNECTED:
             with suppress(FileNotFoundError):  # a kernel without IPv6
                 table = files.enter_context(Path(f"/proc/thread-self/net/{name}").open())
-                found.update(parse_table(name, table))
+                found.update(parse_proc_net_table(name, table))
     if len(found) > _MAX_SOCKETS:
         raise OSError(f"more than {_MAX_SOCKETS} sockets")
     return Sockets(tuple(sorted(found)))
@@ -76,7 +76,7 @@ async def connect_from(
     if not address:
         return Attempt("unknown-name")
     try:
-        with _socket(netns, address, socket.SOCK_STREAM) as made:
+        with _socket_in_netns(netns, address, socket.SOCK_STREAM) as made:
             async with asyncio.timeout(_CONNECT_S):
                 await asyncio.get_running_loop().sock_connect(made, (address, port))
     except ConnectionRefusedError as error:
@@ -103,7 +103,7 @@ async def _resolve(
     searched = [] if host.endswith(".") else [f"{host}.{each}" for each in dns.searches]
     absolute_first = host.count(".") >= (int(ndots) if ndots.isdecimal() else 1)
     loop = asyncio.get_running_loop()
-    with _socket(netns, dns.servers[0], socket.SOCK_DGRAM) as made:
+    with _socket_in_netns(netns, dns.servers[0], socket.SOCK_DGRAM) as made:
         await loop.sock_connect(made, (dns.servers[0], 53))
         for name in [host, *searched] if absolute_first else [*searched, host]:
             try:
@@ -120,8 +120,8 @@ async def _resolve(
     return ""
 
 
-def _socket(netns: str, address: str, kind: socket.SocketKind) -> socket.socket:
-    with inside(netns):
+def _socket_in_netns(netns: str, address: str, kind: socket.SocketKind) -> socket.socket:
+    with in_network_namespace(netns):
         made = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind)
     made.setblocking(False)  # noqa: FBT003
     return made

@@ -15,15 +15,20 @@ from random import Random
 from typing import Final
 
 from wherry.agent.probe.results import (
-    ProbeCounts,
     ProbeKind,
+    ProbeMetrics,
     all_probes,
-    counter_of,
-    extra_pause_s,
+    extra_probe_delay_s,
     killing_message,
+    new_probe_counter,
 )
 from wherry.agent.probe.runner import ProbeRunner
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    latest_attempt,
+)
 from wherry.agent.spec.lifecycle_views import Probe
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.clock import Clock
@@ -65,15 +70,15 @@ class Prober:
         self._seen: set[str] = set()
         self._pod_ip = ""
         self.unhealthy: dict[str, str] = {}
-        self.counts = ProbeCounts()
+        self.counts = ProbeMetrics()
 
     @property
-    def started(self) -> frozenset[str]:
+    def started_container_ids(self) -> frozenset[str]:
         """Return the ids of running containers that passed their startup probe or have none."""
         return frozenset(self._started)
 
     @property
-    def ready(self) -> frozenset[str]:
+    def ready_container_ids(self) -> frozenset[str]:
         """Return the ids of running containers that pass their readiness probe or have none."""
         return frozenset(i for i, ready in self._ready.items() if ready)
 
@@ -85,35 +90,37 @@ class Prober:
         With `stop`, which is for a terminating pod, only readiness probes keep running.
         """
         self._pod_ip = pod_ip
-        pod = self._runner.adapt(pod)
+        pod = self._runner.with_effective_probes(pod)
         running: dict[str, tuple[Container, ContainerRecord]] = {}
         for container in (*pod.spec.init_containers, *pod.spec.containers):
-            record = newest(runtime, container.name)
+            record = latest_attempt(runtime, container.name)
             if record is not None and record.state is ContainerState.RUNNING:
                 running[record.id] = (container, record)
-        self._forget(set(running), runtime)
+        self._forget_ended_containers(set(running), runtime)
         for container_id, (container, _) in running.items():
             if container_id not in self._seen:
                 self._seen.add(container_id)
-                self._adopt(pod, container, container_id, stop=stop)
-        wanted = self._wanted(pod, runtime, stop=stop)
+                self._seed_from_status(pod, container, container_id, stop=stop)
+        wanted = self._desired_probes(pod, runtime, stop=stop)
         for key in [k for k in self._tasks if k not in wanted]:
             self._tasks.pop(key).cancel()
         for key, (container, record, probe) in wanted.items():
             if key not in self._tasks:
-                loop = self._loop(pod, container, record, key[1], probe)
+                loop = self._run_probe_loop(pod, container, record, key[1], probe)
                 self._tasks[key] = tasks.create_task(loop)
 
-    def _forget(self, running: set[str], runtime: RuntimePod) -> None:
+    def _forget_ended_containers(self, running: set[str], runtime: RuntimePod) -> None:
         for gone in self._seen - running:
             self._started.discard(gone)
             self._ready.pop(gone, None)
         self._seen &= running
         if self.unhealthy:  # a verdict decides on the restart, so it lasts until the next attempt
-            last = {c.id for c in runtime.containers if c is newest(runtime, c.name)}
+            last = {c.id for c in runtime.containers if c is latest_attempt(runtime, c.name)}
             self.unhealthy = {i: why for i, why in self.unhealthy.items() if i in last}
 
-    def _adopt(self, pod: Pod, container: Container, container_id: str, *, stop: bool) -> None:
+    def _seed_from_status(
+        self, pod: Pod, container: Container, container_id: str, *, stop: bool
+    ) -> None:
         statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
         before = next((s for s in statuses if s.container_id.endswith(f"//{container_id}")), None)
         # The end of a pod may have interrupted the postStart hook.
@@ -125,12 +132,12 @@ class Prober:
             before is not None and before.ready
         )
 
-    def _wanted(
+    def _desired_probes(
         self, pod: Pod, runtime: RuntimePod, *, stop: bool
     ) -> dict[Key, tuple[Container, ContainerRecord, Probe]]:
         wanted = {}
         for container, kind, probe in all_probes(pod):
-            record = newest(runtime, container.name)
+            record = latest_attempt(runtime, container.name)
             if record is None or record.id not in self._seen:
                 continue
             if kind is not ProbeKind.READINESS and (stop or record.id in self.unhealthy):
@@ -140,7 +147,7 @@ class Prober:
             wanted[record.id, kind] = (container, record, probe)
         return wanted
 
-    async def _loop(
+    async def _run_probe_loop(
         self,
         pod: Pod,
         container: Container,
@@ -154,7 +161,7 @@ class Prober:
         if age_s > period_s:  # found running by a fresh agent: not all at once
             first_s = max(first_s, self._rng.random() * min(period_s, 3))
         await asyncio.sleep(max(first_s, 0.0))
-        counter = counter_of(probe)
+        counter = new_probe_counter(probe)
         # The kubelet's first probe comes up to a period after the start. This one comes at once,
         # when few programs listen yet, so its failure must not count towards a kill.
         early = (
@@ -173,20 +180,20 @@ class Prober:
                 due = began + period_s
                 self.counts.count(container.name, str(kind), _RESULTS[result.success], now - began)
                 excused, early = early and result.success is False, False
-                if not (excused or extra) and (event := result.event(kind)):
+                if not (excused or extra) and (event := result.warning_event(kind)):
                     self._report(container, "Warning", *event)
                 if not excused and result.success is not None:
-                    counter, verdict = counter.step(result.success)
-                    if verdict is not None and self._apply(
+                    counter, verdict = counter.record_result(result.success)
+                    if verdict is not None and self._apply_result(
                         pod, container, record.id, kind, ok=verdict
                     ):
                         self._changed()
             hurries = hurries and not result.success
-            soon = now + extra_pause_s(probe, now - first)
+            soon = now + extra_probe_delay_s(probe, now - first)
             extra = hurries and soon < due
             await asyncio.sleep(max((soon if extra else due) - now, 0.0))
 
-    def _apply(
+    def _apply_result(
         self, pod: Pod, container: Container, container_id: str, kind: ProbeKind, *, ok: bool
     ) -> bool:
         """Record a probe that reached its threshold; return whether container state changed."""

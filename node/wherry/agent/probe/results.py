@@ -26,7 +26,7 @@ class ProbeResult:
     success: bool | None
     message: str = ""
 
-    def event(self, kind: ProbeKind) -> tuple[str, str] | None:
+    def warning_event(self, kind: ProbeKind) -> tuple[str, str] | None:
         """Return (reason, message) of the Warning Event for this result; None if it needs none."""
         if self.success is None:
             return (
@@ -47,7 +47,7 @@ class ProbeCounter:
     last: bool = False
     run: int = 0
 
-    def step(self, success: bool) -> "tuple[ProbeCounter, bool | None]":  # noqa: FBT001
+    def record_result(self, success: bool) -> "tuple[ProbeCounter, bool | None]":  # noqa: FBT001
         """Count a probe result; return the new counter, and `success` if its threshold is met.
 
         The second value is None while the threshold is not met.
@@ -58,7 +58,7 @@ class ProbeCounter:
         return counter, success if run >= needed else None
 
 
-class ProbeCounts:
+class ProbeMetrics:
     """One pod's probe counts and durations for `/metrics/probes`.
 
     `seconds` is keyed by container and probe type, `results` also by result.
@@ -74,12 +74,12 @@ class ProbeCounts:
         self.seconds[container, kind] += took_s
 
 
-def counter_of(probe: Probe) -> ProbeCounter:
+def new_probe_counter(probe: Probe) -> ProbeCounter:
     """Return a fresh counter for a probe."""
     return ProbeCounter(max(probe.success_threshold, 1), max(probe.failure_threshold, 1))
 
 
-def extra_pause_s(probe: Probe, waited_s: float) -> float:
+def extra_probe_delay_s(probe: Probe, waited_s: float) -> float:
     """Return the delay until an extra probe, for a container that has failed for `waited_s`.
 
     A server that listens after 3 s is found within 3.75 s, by about 14 connections. An exec probe

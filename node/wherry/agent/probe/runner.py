@@ -18,8 +18,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.results import ProbeResult, port_number
-from wherry.agent.runtime.hollow.life import READY_AFTER, seconds
-from wherry.agent.runtime.hollow.rules import Rule, settings_of
+from wherry.agent.runtime.hollow.life import READY_AFTER, annotation_seconds
+from wherry.agent.runtime.hollow.rules import HollowRule, container_settings
 from wherry.agent.runtime.interface import ContainerRecord, Runtime, RuntimeRefusedError
 from wherry.agent.spec.environment import ContainerConfigError, expand_all
 from wherry.agent.spec.lifecycle_views import HttpGetAction, Probe
@@ -50,7 +50,7 @@ class ProbeRunner(Protocol):
         """Run the probe once and return its result; an unhealthy container raises no exception."""
         ...
 
-    def adapt(self, pod: Pod) -> Pod:
+    def with_effective_probes(self, pod: Pod) -> Pod:
         """Return `pod` with the probes that this runner wants run; a simulation may change them."""
         ...
 
@@ -60,7 +60,7 @@ class HollowProbeRunner:
 
     dials = False
 
-    def __init__(self, clock: Clock, rules: Callable[[], Sequence[Rule]] = tuple) -> None:
+    def __init__(self, clock: Clock, rules: Callable[[], Sequence[HollowRule]] = tuple) -> None:
         self._clock = clock
         self._rules = rules
 
@@ -69,7 +69,9 @@ class HollowProbeRunner:
     ) -> ProbeResult:
         """Simulate a probe: it passes, unless a rule delays the container's readiness."""
         try:
-            after_s = seconds(settings_of(self._rules(), pod, container), READY_AFTER)
+            after_s = annotation_seconds(
+                container_settings(self._rules(), pod, container), READY_AFTER
+            )
         except RuntimeRefusedError as error:
             return ProbeResult(False, str(error))
         if probe is not container.readiness_probe:
@@ -79,9 +81,9 @@ class HollowProbeRunner:
         )  # also if the clock was set back
         return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
-    def adapt(self, pod: Pod) -> Pod:
+    def with_effective_probes(self, pod: Pod) -> Pod:
         """Return `pod` with a 1 s readiness probe on each container whose readiness is delayed."""
-        late = {c.name for c in pod.spec.containers if self._is_late(pod, c)}
+        late = {c.name for c in pod.spec.containers if self._has_delayed_readiness(pod, c)}
         if not late:
             return pod
         probe = Probe(period_seconds=1)
@@ -92,8 +94,8 @@ class HollowProbeRunner:
         spec = msgspec.structs.replace(pod.spec, containers=containers)
         return msgspec.structs.replace(pod, spec=spec)
 
-    def _is_late(self, pod: Pod, container: Container) -> bool:
-        if READY_AFTER in settings_of(self._rules(), pod, container):
+    def _has_delayed_readiness(self, pod: Pod, container: Container) -> bool:
+        if READY_AFTER in container_settings(self._rules(), pod, container):
             return True
         # The rule that kept it from being ready is gone, and only a probe can change that verdict.
         said = None if container.readiness_probe else pod.container_status(container.name)
@@ -127,9 +129,11 @@ class LinuxProbeRunner:
             dialer = await dialer_of(self._runtime, pod, record.sandbox_id, pod_ip)
         except (RuntimeRefusedError, UnavailableError) as error:
             return ProbeResult(None, str(error))
-        return await self._dial(dialer, container, probe)
+        return await self._run_network_probe(dialer, container, probe)
 
-    async def _dial(self, dialer: Dialer, container: Container, probe: Probe) -> ProbeResult:
+    async def _run_network_probe(
+        self, dialer: Dialer, container: Container, probe: Probe
+    ) -> ProbeResult:
         timeout_s = float(probe.timeout_seconds)
         if probe.grpc is not None:
             return await _grpc_probe(dialer, probe.grpc.port, probe.grpc.service, timeout_s)
@@ -143,7 +147,7 @@ class LinuxProbeRunner:
             return await _http_check(action, host, port, timeout_s, dialer)
         return await _tcp_check(host, port, timeout_s, dialer)
 
-    def adapt(self, pod: Pod) -> Pod:
+    def with_effective_probes(self, pod: Pod) -> Pod:
         """Return `pod` unchanged: a real node runs the probes of the spec."""
         return pod
 
@@ -177,7 +181,7 @@ async def _tcp_check(host: str, port: int, timeout_s: float, dialer: Dialer) -> 
         async with asyncio.timeout(timeout_s):
             _, writer = await dialer.connect(host, port)
     except OSError as error:
-        return ProbeResult(False, f"dial tcp {host_port(host, port)}: {dial_failure(error)}")
+        return ProbeResult(False, f"dial tcp {join_host_port(host, port)}: {dial_failure(error)}")
     except ValueError:  # a name that DNS cannot carry
         return ProbeResult(False, f"dial tcp: lookup {host}: no such host")
     writer.close()
@@ -197,7 +201,7 @@ async def _http_check(
 
 
 async def _grpc_probe(dialer: Dialer, port: int, service: str, timeout_s: float) -> ProbeResult:
-    address = host_port(dialer.pod_ip, port)
+    address = join_host_port(dialer.pod_ip, port)
     if not dialer.netns:
         return await _grpc_check(address, address, service, timeout_s)
     try:
@@ -228,7 +232,7 @@ async def _grpc_check(target: str, address: str, service: str, timeout_s: float)
     )
 
 
-def host_port(host: str, port: int) -> str:
+def join_host_port(host: str, port: int) -> str:
     """Return HOST:PORT, an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -243,12 +247,12 @@ async def http_get(
     Raises:
         UnavailableError: there was no answer.
     """
-    url = f"{action.scheme.lower()}://{host_port(host, port)}/{action.path.removeprefix('/')}"
+    url = f"{action.scheme.lower()}://{join_host_port(host, port)}/{action.path.removeprefix('/')}"
     headers = [(h.name.title(), h.value) for h in action.http_headers]
     try:
         async with asyncio.timeout(timeout_s):
             for _ in range(MAX_REQUESTS):
-                status, location = await _ask(urlsplit(url), headers, purpose, dialer)
+                status, location = await _send_get(urlsplit(url), headers, purpose, dialer)
                 if status not in _REDIRECTS or not location:
                     return status
                 if urlsplit(location).hostname not in (None, host.lower()):
@@ -268,25 +272,25 @@ async def http_get(
     raise UnavailableError(f'Get "{url}": {why}')
 
 
-async def _ask(
+async def _send_get(
     url: SplitResult, headers: list[tuple[str, str]], purpose: str, dialer: Dialer
 ) -> tuple[int, str]:
-    request, context = _request(url, headers, purpose), None
+    request, context = _encode_get_request(url, headers, purpose), None
     if url.scheme == "https":  # a probe checks that the server is up, not its identity
         context = insecure_context()
     port = url.port or (443 if context else 80)
     reader, writer = await dialer.connect(url.hostname, port, context)
     try:
         writer.write(request)
-        status, location = await _head(reader)
+        status, location = await _read_response_head(reader)
         while status < 200 and status != 101:
-            status, location = await _head(reader)
+            status, location = await _read_response_head(reader)
         return status, location
     finally:
         writer.close()
 
 
-def _request(url: SplitResult, given: list[tuple[str, str]], purpose: str) -> bytes:
+def _encode_get_request(url: SplitResult, given: list[tuple[str, str]], purpose: str) -> bytes:
     """Return the bytes of a probe's or hook's HTTP GET request.
 
     A header in `given` replaces the default of that name, and an empty one removes it.
@@ -309,7 +313,7 @@ def _request(url: SplitResult, given: list[tuple[str, str]], purpose: str) -> by
     return "\r\n".join(lines).encode()
 
 
-async def _head(reader: asyncio.StreamReader) -> tuple[int, str]:
+async def _read_response_head(reader: asyncio.StreamReader) -> tuple[int, str]:
     """Read the head of an HTTP response; return its status code and Location header.
 
     `wherry.http.client` is not used, because it insists on CR LF, and scripts answer probes with

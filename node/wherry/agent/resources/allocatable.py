@@ -14,10 +14,10 @@ from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.spec.resources import (
     HUGEPAGES,
     STORAGE,
-    NodeSize,
-    amount,
-    as_reported,
+    CpuAndMemory,
+    parse_amount,
     pod_requests,
+    with_status_resources,
 )
 from wherry.agent.spec.views import Pod
 from wherry.api.objects import Node
@@ -25,7 +25,7 @@ from wherry.api.quantity import format_bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class NodeCapacity:
     """A node's capacity and allocatable, by resource name, with cpu in millicores.
 
     `pressures` are node conditions such as DiskPressure.
@@ -36,12 +36,12 @@ class Offer:
     pressures: frozenset[str] = frozenset()
 
     @property
-    def size(self) -> NodeSize:
+    def size(self) -> CpuAndMemory:
         """Return the allocatable cpu and memory."""
-        return NodeSize(self.allocatable["cpu"], self.allocatable["memory"])
+        return CpuAndMemory(self.allocatable["cpu"], self.allocatable["memory"])
 
 
-def machine_offer(info: MachineInfo, withheld: Mapping[str, int]) -> Offer:
+def machine_capacity(info: MachineInfo, withheld: Mapping[str, int]) -> NodeCapacity:
     """Return a machine's capacity and allocatable.
 
     Allocatable is the capacity minus `withheld`; allocatable memory also excludes huge pages.
@@ -54,7 +54,7 @@ def machine_offer(info: MachineInfo, withheld: Mapping[str, int]) -> Offer:
         **pages,
     }
     left = Counter(capacity) - Counter(withheld) - Counter(memory=sum(pages.values()))
-    return Offer(capacity, {name: left[name] for name in capacity})
+    return NodeCapacity(capacity, {name: left[name] for name in capacity})
 
 
 def is_extended(name: str) -> bool:
@@ -62,12 +62,12 @@ def is_extended(name: str) -> bool:
     return "/" in name and "kubernetes.io/" not in name and not name.startswith("requests.")
 
 
-def quantities(amounts: Mapping[str, int]) -> dict[str, str]:
+def format_quantities(amounts: Mapping[str, int]) -> dict[str, str]:
     """Format integer `amounts` as the quantity strings of a Node's capacity and allocatable."""
-    return {name: _quantity(name, value) for name, value in amounts.items()}
+    return {name: _format_quantity(name, value) for name, value in amounts.items()}
 
 
-def _quantity(name: str, value: int) -> str:
+def _format_quantity(name: str, value: int) -> str:
     if name == "cpu":
         return f"{value}m" if value % 1000 else str(value // 1000)
     if name in ("memory", STORAGE):
@@ -75,19 +75,19 @@ def _quantity(name: str, value: int) -> str:
     return format_bytes(value) if name.startswith(HUGEPAGES) else str(value)
 
 
-def advertised(node: Node) -> dict[str, str | None]:
+def extended_allocatable_patch(node: Node) -> dict[str, str | None]:
     """Return a patch of `allocatable` for extended resources that others write into `capacity`."""
     names = (*node.status.capacity, *node.status.allocatable)
     return {name: node.status.capacity.get(name) for name in names if is_extended(name)}
 
 
-class Fit(PodPlugin):
+class ResourceFitPlugin(PodPlugin):
     """Rejects a pod whose requests exceed the node's free allocatable resources.
 
     That happens if the pod bypassed the scheduler, or two schedulers raced.
     """
 
-    def __init__(self, offer: Callable[[], Offer], node: Callable[[], Node | None]) -> None:
+    def __init__(self, offer: Callable[[], NodeCapacity], node: Callable[[], Node | None]) -> None:
         self._offer = offer
         self._node = node
 
@@ -97,18 +97,18 @@ class Fit(PodPlugin):
         Extended resources that the node lacks are ignored.
         """
         asked = {name: value for name, value in pod_requests(pod).items() if value}
-        if not asked or pod.critical:
+        if not asked or pod.is_critical:
             return None
         node = self._node()
-        listed = advertised(node) if node is not None else {}
-        has = {name: amount(name, text) for name, text in listed.items() if text}
+        listed = extended_allocatable_patch(node) if node is not None else {}
+        has = {name: parse_amount(name, text) for name, text in listed.items() if text}
         has |= self._offer().allocatable
         used = Counter[str]()
         for other in others:
-            used.update(pod_requests(as_reported(other)))
+            used.update(pod_requests(with_status_resources(other)))
         for name, value in sorted(asked.items()):
             if (name in has or not is_extended(name)) and used[name] + value > has.get(name, 0):
-                return Rejection.of_admission(
+                return Rejection.for_admission(
                     f"OutOf{name}",
                     f"Node didn't have enough resource: {name}, "
                     f"requested: {value}, used: {used[name]}, capacity: {has.get(name, 0)}",

@@ -33,7 +33,7 @@ class MachineInfo:
     """For each page size in bytes, how many pages the kernel has set aside."""
 
 
-class Supply(NamedTuple):
+class ResourceSupply(NamedTuple):
     """The capacity of a resource, and the amount that is available."""
 
     capacity: int
@@ -53,18 +53,18 @@ class MemoryUse(NamedTuple):
 class Filesystem:
     """A file system; blocks that are reserved for root are neither used nor available."""
 
-    bytes: Supply
-    inodes: Supply
+    bytes: ResourceSupply
+    inodes: ResourceSupply
     used_bytes: int = 0
     device: int = 0
 
 
-def filesystem(path: Path) -> Filesystem:
+def filesystem_stats(path: Path) -> Filesystem:
     """Return size and free space, in bytes and inodes, of the file system that holds `path`."""
     fs = os.statvfs(path)
-    size = Supply(fs.f_blocks * fs.f_frsize, fs.f_bavail * fs.f_frsize)
+    size = ResourceSupply(fs.f_blocks * fs.f_frsize, fs.f_bavail * fs.f_frsize)
     used = (fs.f_blocks - fs.f_bfree) * fs.f_frsize
-    return Filesystem(size, Supply(fs.f_files, fs.f_ffree), used, path.stat().st_dev)
+    return Filesystem(size, ResourceSupply(fs.f_files, fs.f_ffree), used, path.stat().st_dev)
 
 
 class Machine(Protocol):
@@ -74,7 +74,7 @@ class Machine(Protocol):
         """Return the machine's size, ids and OS versions."""
         ...
 
-    def memory(self) -> Supply:
+    def memory(self) -> ResourceSupply:
         """Return the machine's total and available memory in bytes."""
         ...
 
@@ -86,7 +86,7 @@ class Machine(Protocol):
         """Return the file system of the agent's directory."""
         ...
 
-    def pids(self) -> Supply:
+    def pids(self) -> ResourceSupply:
         """Return the maximum and the available number of PIDs; each thread takes one."""
         ...
 
@@ -119,9 +119,9 @@ class HollowMachine:
         """Return the made-up size, ids and OS versions of the simulated machine."""
         return self._info
 
-    def memory(self) -> Supply:
+    def memory(self) -> ResourceSupply:
         """Return all memory as available."""
-        return Supply(self._info.memory_bytes, self._info.memory_bytes)
+        return ResourceSupply(self._info.memory_bytes, self._info.memory_bytes)
 
     def memory_use(self) -> MemoryUse:
         """Return zero for all memory counters."""
@@ -130,11 +130,11 @@ class HollowMachine:
     def disk(self) -> Filesystem:
         """Return an empty disk."""
         size = self._info.disk_bytes
-        return Filesystem(Supply(size, size), Supply(1 << 26, 1 << 26))
+        return Filesystem(ResourceSupply(size, size), ResourceSupply(1 << 26, 1 << 26))
 
-    def pids(self) -> Supply:
+    def pids(self) -> ResourceSupply:
         """Report the whole PID capacity as free."""
-        return Supply(1 << 22, 1 << 22)
+        return ResourceSupply(1 << 22, 1 << 22)
 
     def cpu_usage_ns(self) -> int | None:
         """Return None: only containers use the cpu."""
@@ -186,14 +186,14 @@ class LinuxMachine:
         usable = len(os.sched_getaffinity(0)) * 1000
         return min(usable, self._container.cpu_millicores() or usable)
 
-    def memory(self) -> Supply:
+    def memory(self) -> ResourceSupply:
         """Return the total and the available memory in bytes; page cache counts as available."""
         total = _meminfo("MemTotal")
         if self._container is None:
-            return Supply(total, _meminfo("MemAvailable"))
+            return ResourceSupply(total, _meminfo("MemAvailable"))
         own = self._container.memory()
         capacity = min(total, own.limit_bytes or total)
-        return Supply(capacity, max(capacity - own.working_set_bytes, 0))
+        return ResourceSupply(capacity, max(capacity - own.working_set_bytes, 0))
 
     def memory_use(self) -> MemoryUse:
         """Read /proc/meminfo and /proc/vmstat, or the container's cgroup."""
@@ -209,26 +209,26 @@ class LinuxMachine:
 
     def disk(self) -> Filesystem:
         """Return the size and free space of the file system that holds the agent's directory."""
-        return filesystem(self._root)
+        return filesystem_stats(self._root)
 
-    def pids(self) -> Supply:
+    def pids(self) -> ResourceSupply:
         """Return the PID limit (the lower of pid_max and threads-max), and how many are free."""
         limits = (read_text(f"/proc/sys/kernel/{name}") for name in ("pid_max", "threads-max"))
         most = min((int(limit) for limit in limits if limit), default=1 << 15)
-        return Supply(most, most - _number_after("/", "/proc/loadavg"))
+        return ResourceSupply(most, most - _number_after("/", "/proc/loadavg"))
 
     def cpu_usage_ns(self) -> int | None:
         """Return the machine's busy cpu time since boot from /proc/stat; None if unreadable."""
         if self._container is not None:
             return self._container.cpu_usage_ns()
-        return cpu_ns_of_stat(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
+        return parse_proc_stat_cpu_ns(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
 
     def dns(self) -> DnsSettings:
         """Read resolv.conf."""
         return parse_resolv_conf(self._resolv_conf.read())
 
 
-def cpu_ns_of_stat(text: str, ticks_per_s: int) -> int | None:
+def parse_proc_stat_cpu_ns(text: str, ticks_per_s: int) -> int | None:
     """Return the busy cpu time in the `text` of /proc/stat; None if the format is unexpected.
 
     The first line's columns are user, nice, system, idle, iowait, irq, softirq and steal. Guest

@@ -38,41 +38,43 @@ class OwnCgroup:
     def memory(self) -> CgroupMemory:
         """Read the counters; the working set is the use less inactive files, as the kubelet's."""
         if self._unified:
-            limit, usage = self._number("memory.max"), self._number("memory.current")
+            limit, usage = self._read_number("memory.max"), self._read_number("memory.current")
             stat, names = "memory.stat", ["inactive_file", "anon", "pgfault", "pgmajfault"]
         else:
-            limit = self._number("memory/memory.limit_in_bytes")
-            usage, stat = self._number("memory/memory.usage_in_bytes"), "memory/memory.stat"
+            limit = self._read_number("memory/memory.limit_in_bytes")
+            usage, stat = self._read_number("memory/memory.usage_in_bytes"), "memory/memory.stat"
             names = ["total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault"]
-        text = self._text(stat)
-        inactive, rss, faults, major = (_number_in(text, f"{name} ") or 0 for name in names)
+        text = self._read_text(stat)
+        inactive, rss, faults, major = (
+            _parse_number_after(text, f"{name} ") or 0 for name in names
+        )
         return CgroupMemory(limit, usage or 0, max((usage or 0) - inactive, 0), rss, faults, major)
 
     def cpu_millicores(self) -> int | None:
         """Return the limit of CPU time; None without one."""
         if self._unified:
-            quota, period = self._number("cpu.max"), self._number("cpu.max", r"\S+ ")
+            quota, period = self._read_number("cpu.max"), self._read_number("cpu.max", r"\S+ ")
         else:
-            quota, period = (self._number(f"cpu/cpu.cfs_{n}_us") for n in ("quota", "period"))
+            quota, period = (self._read_number(f"cpu/cpu.cfs_{n}_us") for n in ("quota", "period"))
         return quota * 1000 // period if quota and period else None
 
     def cpu_usage_ns(self) -> int | None:
         if not self._unified:
-            return self._number("cpuacct/cpuacct.usage")
-        used_us = self._number("cpu.stat", "usage_usec ")
+            return self._read_number("cpuacct/cpuacct.usage")
+        used_us = self._read_number("cpu.stat", "usage_usec ")
         return None if used_us is None else used_us * 1000
 
-    def _number(self, file: str, before: str = "") -> int | None:
-        return _number_in(self._text(file), before)
+    def _read_number(self, file: str, before: str = "") -> int | None:
+        return _parse_number_after(self._read_text(file), before)
 
-    def _text(self, file: str) -> str:
+    def _read_text(self, file: str) -> str:
         try:
             return (self._base / file).read_text()
         except OSError:
             return ""
 
 
-def _number_in(text: str, before: str) -> int | None:
+def _parse_number_after(text: str, before: str) -> int | None:
     """Return the number after `before` at the start of a line; None for "max", "-1" or nothing."""
     found = re.search(rf"^{before}(\d+)", text, re.MULTILINE)
     return int(found[1]) if found else None

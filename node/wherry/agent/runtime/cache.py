@@ -23,24 +23,24 @@ class RuntimeCache:
         """
         self._changes_read = self._changes
 
-    def outdate(self) -> None:
+    def invalidate(self) -> None:
         """Invalidate the cache, so that `refresh` reads the whole pod; safe during a read."""
         self._changes += 1
 
-    def made(self, new_id: str) -> None:
+    def record_created(self, new_id: str) -> None:
         """Queue a new container, or the pod's first sandbox, to be read by the next `refresh`."""
         self._made.append(new_id)
 
-    def acted(self, actions: int) -> None:
-        """Invalidate the cache after a plan of `actions` steps, unless `made` covered each step."""
+    def invalidate_after_actions(self, actions: int) -> None:
+        """Invalidate the cache after a plan of `actions` steps, unless `record_created` covered each step."""
         if actions != len(self._made):
-            self.outdate()
+            self.invalidate()
 
     async def refresh(self) -> RuntimePod:
         """Return the pod's sandboxes and containers, asking the runtime only for what is stale."""
         if (changes := self._changes) != self._changes_read:
             self.pod = await self._runtime.pod_status(self.pod.pod)
         elif self._made:
-            self.pod = await self._runtime.pod_status_after(self.pod, self._made)
+            self.pod = await self._runtime.pod_status_with_created(self.pod, self._made)
         self._changes_read, self._made = changes, []
         return self.pod

@@ -160,7 +160,7 @@ class Device:
 
 
 @dataclass(frozen=True, slots=True)
-class Security:
+class SecurityConfig:
     """Privileges of a container; `seccomp` is RuntimeDefault, Unconfined or a profile's path."""
 
     privileged: bool = False
@@ -204,4 +204,4 @@ class ContainerConfig:
     target_id: str = ""
     """The container whose processes this one sees, for debugging."""
     resources: Resources = Resources()
-    security: Security = Security()
+    security: SecurityConfig = SecurityConfig()

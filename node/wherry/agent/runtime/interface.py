@@ -26,7 +26,7 @@ from wherry.api.errors import WherryError
 
 
 class RuntimeRefusedError(WherryError):
-    """The runtime refused a call; `code` is the gRPC code's name (`NotFound`)."""
+    """The runtime refused a call; `code` is the gRPC code's name (`ProbeFailure`)."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {message}")
@@ -92,7 +92,7 @@ class ContainerRecord:
         return float(self.annotations.get(BACKOFF_ANNOTATION, "0"))
 
     @property
-    def round(self) -> int:
+    def restart_all_count(self) -> int:
         """Return how many RestartAllContainers its pod had had when the container was created."""
         return int(self.annotations.get(ROUND_ANNOTATION, "0"))
 
@@ -132,12 +132,12 @@ def runtime_pod(
     )
 
 
-def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
+def latest_attempt(runtime: RuntimePod, name: str) -> ContainerRecord | None:
     """Return the latest run of the container `name`, alive or dead; None if there is none."""
     return next((c for c in runtime.containers if c.name == name), None)
 
 
-def ended(record: ContainerRecord) -> bool:
+def has_exited(record: ContainerRecord) -> bool:
     """Tell whether the container has exited."""
     return record.state is ContainerState.EXITED
 
@@ -227,7 +227,7 @@ class RuntimeFeatures:
     registry_directory: str = ""
     """The directory in which the runtime looks for the mirrors and certificates of registries."""
 
-    def of(self, handler: str = "") -> HandlerFeatures:
+    def for_handler(self, handler: str = "") -> HandlerFeatures:
         """Return the features of the runtime handler `handler`; "" is the default handler."""
         return self.handlers.get(handler, HandlerFeatures())
 
@@ -276,7 +276,7 @@ class Runtime(Protocol):
         """Return sandboxes and containers of the pod with `pod.uid`; empty if there are none."""
         ...
 
-    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+    async def pod_status_with_created(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
         """Return the pod status `known`, updated with the newly created ids in `made`.
 
         They are either the pod's first sandbox, or new containers in its newest sandbox.

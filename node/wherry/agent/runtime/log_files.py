@@ -15,11 +15,11 @@ from typing import Final
 
 from wherry.agent.runtime.config import PodRef, log_directory
 from wherry.agent.runtime.interface import ContainerState, Runtime, RuntimePod
-from wherry.agent.runtime.logs import rotated
+from wherry.agent.runtime.logs import rotated_files
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.times import format_time
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 10.0
@@ -48,7 +48,7 @@ class LogFiles:
         """Return the path of the log file for one run (`attempt`) of a container."""
         return self.directory(pod) / container / f"{attempt}.log"
 
-    def adopt(self, former_root: Path) -> None:
+    def link_former_directories(self, former_root: Path) -> None:
         """Symlink the pod log directories in `former_root` into the current log root.
 
         An older agent used that location, and running containers still write there.
@@ -58,7 +58,7 @@ class LogFiles:
             with suppress(FileExistsError):
                 (self.root / directory.name).symlink_to(directory)
 
-    def link(self, runtime: RuntimePod) -> None:
+    def create_symlinks(self, runtime: RuntimePod) -> None:
         """Create the missing /var/log/containers symlinks of a pod; a failure is only logged."""
         pod = runtime.pod
         started = [c for c in runtime.containers if c.state is not ContainerState.CREATED]
@@ -78,8 +78,8 @@ class LogFiles:
     def remove(self, pod: PodRef, container: str, attempt: int) -> None:
         """Delete the log files and the symlink of one run of a container, after calling `keep`."""
         path = self.path(pod, container, attempt)
-        self._unlink(path)
-        for file in (*rotated(path), path):
+        self._remove_symlinks_to(path)
+        for file in (*rotated_files(path), path):
             self._keep(file)
             file.unlink(missing_ok=True)
 
@@ -87,8 +87,8 @@ class LogFiles:
         """Delete a pod's log directory and its symlinks, after passing each file to `keep`."""
         self._linked.pop(uid, None)
         for directory in self.root.glob(f"*_{uid}"):
-            self._unlink(directory)
-            # A collector may write here, so only a link like those of `adopt` is followed.
+            self._remove_symlinks_to(directory)
+            # A collector may write here, so only a link like those of `link_former_directories` is followed.
             if (real := directory.resolve()).name == directory.name:
                 for file in sorted(real.glob("*/*.log*"), key=lambda f: (f.suffix == ".log", f)):
                     self._keep(file)
@@ -96,7 +96,7 @@ class LogFiles:
             if directory.is_symlink():
                 directory.unlink()
 
-    def _unlink(self, target: Path) -> None:
+    def _remove_symlinks_to(self, target: Path) -> None:
         for link in self._links.glob("*.log"):
             with suppress(OSError):  # not a link, or removed with another pod
                 if link.readlink().is_relative_to(target):
@@ -123,18 +123,18 @@ class LogRotator:
 
     async def run(self) -> None:
         """Rotate oversized container logs every 10 s, until cancelled."""
-        trouble = Trouble(log, "log rotation works again")
+        trouble = FailureLogger(log, "log rotation works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.rotate_all()
-                trouble.succeeded()
+                trouble.record_success()
             except (WherryError, OSError) as error:
-                trouble.failed(f"log rotation: {error}; retrying every {PERIOD_S:.0f} s")
+                trouble.record_failure(f"log rotation: {error}; retrying every {PERIOD_S:.0f} s")
 
     async def rotate_all(self) -> None:
         """Rotate every log that is too large, and complete rotations that were interrupted."""
-        long, lost = await asyncio.to_thread(self._due)
+        long, lost = await asyncio.to_thread(self._logs_to_rotate)
         if long | lost <= self._ended:
             return
         ended = set()
@@ -149,7 +149,7 @@ class LogRotator:
                     await self._runtime.reopen_log(record.id)
         self._ended = ended
 
-    def _due(self) -> tuple[set[Path], set[Path]]:
+    def _logs_to_rotate(self) -> tuple[set[Path], set[Path]]:
         """Return the logs that are too large, and those that were renamed and not reopened."""
         files = set(self._files.root.glob("*/*/*.log*"))
         current = {path for path in files if path.suffix == ".log"}
@@ -167,7 +167,7 @@ class LogRotator:
         try:
             await self._runtime.reopen_log(container_id)
         except WherryError:
-            await asyncio.to_thread(_restore, moved, path)
+            await asyncio.to_thread(_undo_rotation, moved, path)
             raise
 
 
@@ -178,16 +178,16 @@ def rotate(path: Path, stamp: str, most_files: int = MAX_LOG_FILES) -> Path:
     """
     moved = path.with_name(f"{path.name}.{stamp}")
     # Names from a time when the clock was ahead would sort last, and outlive all newer files.
-    if (earlier := rotated(path)) and earlier[-1] > moved:
+    if (earlier := rotated_files(path)) and earlier[-1] > moved:
         for number, file in enumerate(earlier):
             file.rename(f"{path}.{number:08}")
     path.rename(moved)
-    for old in rotated(path)[: -(most_files - 1)]:
+    for old in rotated_files(path)[: -(most_files - 1)]:
         old.unlink(missing_ok=True)
     return moved
 
 
-def _restore(moved: Path, path: Path) -> None:
+def _undo_rotation(moved: Path, path: Path) -> None:
     """Undo `rotate`, unless the runtime did begin a new log."""
     if not path.exists():
         moved.rename(path)

@@ -82,7 +82,7 @@ def tail_offset(file: BinaryIO, lines: int) -> tuple[int, int]:
     return 0, lines - found
 
 
-def rotated(path: Path) -> list[Path]:
+def rotated_files(path: Path) -> list[Path]:
     """Return the files rotated from `path`, oldest first."""
     return sorted(path.parent.glob(f"{path.name}.*"))
 
@@ -101,11 +101,11 @@ def tail_of_log(path: Path, lines: int, limit_bytes: int) -> str:
     with suppress(OSError), path.open("rb") as file:
         file.seek(tail_offset(file, lines)[0])
         while found := _read_lines(file):
-            text = (text + select(found, LogOptions())[0])[-limit_bytes:]
+            text = (text + filter_log(found, LogOptions())[0])[-limit_bytes:]
     return text.decode(errors="replace")
 
 
-class _Selection:
+class _LogFilter:
     """Filters and formats log records by the `LogOptions`, and enforces `limitBytes`."""
 
     def __init__(self, options: LogOptions) -> None:
@@ -114,14 +114,14 @@ class _Selection:
         self._open: set[bytes] = set()
 
     @property
-    def full(self) -> bool:
+    def limit_reached(self) -> bool:
         """Tell whether limitBytes is used up."""
         return self._left == 0
 
-    def take(self, lines: list[bytes]) -> Iterator[bytes]:
+    def filter_lines(self, lines: list[bytes]) -> Iterator[bytes]:
         for line in lines:
             record = parse_record(line)
-            if record is None or self.full or not self._wanted(record):
+            if record is None or self.limit_reached or not self._matches_options(record):
                 continue
             begins = record.stream not in self._open
             (self._open.discard if record.full else self._open.add)(record.stream)
@@ -131,20 +131,20 @@ class _Selection:
                 self._left -= len(text)
             yield text
 
-    def _wanted(self, record: LogRecord) -> bool:
+    def _matches_options(self, record: LogRecord) -> bool:
         if self._options.stream and record.stream.decode() != self._options.stream:
             return False
-        return not self._options.since or _at(record) >= self._options.since
+        return not self._options.since or _record_time(record) >= self._options.since
 
 
-def select(lines: list[bytes], options: LogOptions) -> tuple[bytes, bool]:
+def filter_log(lines: list[bytes], options: LogOptions) -> tuple[bytes, bool]:
     """Filter a log in memory by `options`; return the output, and whether limitBytes is used up."""
     tail = lines if options.tail_lines < 0 else lines[max(len(lines) - options.tail_lines, 0) :]
-    selection = _Selection(options)
-    return b"".join(selection.take(tail)), selection.full
+    selection = _LogFilter(options)
+    return b"".join(selection.filter_lines(tail)), selection.limit_reached
 
 
-def _at(record: LogRecord) -> float:
+def _record_time(record: LogRecord) -> float:
     try:
         return parse_time(record.time.decode())
     except ValueError:
@@ -164,22 +164,22 @@ async def read_log(
     Raises:
         FileNotFoundError: there is no such log.
     """
-    selection = _Selection(options)
-    files = _open_after(path, None)
+    selection = _LogFilter(options)
+    files = _open_newer_files(path, None)
     if not files:
         raise FileNotFoundError(f"no log file {path}")
     try:
         if options.tail_lines >= 0:
             await asyncio.to_thread(_seek_tail, files, options.tail_lines)
-        while not selection.full:
+        while not selection.limit_reached:
             alive = options.follow and await running()
             if lines := await asyncio.to_thread(_read_lines, files[0]):
-                if block := b"".join(selection.take(lines)):
+                if block := b"".join(selection.filter_lines(lines)):
                     yield block
             elif len(files) > 1:
                 files.pop(0).close()
             else:
-                files += _open_after(path, files[0]) if options.follow else ()
+                files += _open_newer_files(path, files[0]) if options.follow else ()
                 if len(files) == 1 and not alive:
                     return
                 # Also after a rotation: the runtime opens the new file before it flushes the old.
@@ -195,12 +195,12 @@ def _seek_tail(files: list[BinaryIO], lines: int) -> None:
         file.seek(offset)
 
 
-def _open_after(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
+def _open_newer_files(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
     """Open the files of a log that are newer than `last`, oldest first."""
     known = os.fstat(last.fileno()).st_ino if last is not None else None
     # The current file is opened before the listing: a rotation in between shows it twice, not never.
-    current = _open([path])
-    opened = current if known in dict(current) else [*_open(rotated(path)), *current]
+    current = _open_existing([path])
+    opened = current if known in dict(current) else [*_open_existing(rotated_files(path)), *current]
     files = dict(opened)
     newer = list(files.values())[list(files).index(known) + 1 if known in files else 0 :]
     for _, file in opened:
@@ -209,7 +209,7 @@ def _open_after(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
     return newer
 
 
-def _open(paths: list[Path]) -> list[tuple[int | None, BinaryIO]]:
+def _open_existing(paths: list[Path]) -> list[tuple[int | None, BinaryIO]]:
     """Open the files that exist; return each with its inode."""
     files: list[BinaryIO] = []
     for path in paths:

@@ -49,7 +49,7 @@ _SUBRESOURCES: Final = {
 }
 
 
-class Access:
+class RequestAuthorizer:
     """Authenticates and authorizes requests to the agent of `node`.
 
     If `node` is "", a client needs access to all nodes.
@@ -76,7 +76,7 @@ class Access:
         subresources = _SUBRESOURCES.get(route, ("proxy",))
         for subresource in subresources:
             spec = {**user, "resourceAttributes": {**asked, "subresource": subresource}}
-            if await self._review(ACCESS_REVIEW, spec, "allowed", ALLOWED_S):
+            if await self._create_review(ACCESS_REVIEW, spec, "allowed", ALLOWED_S):
                 return
         raise ForbiddenError(
             f"Forbidden (user={user['user']}, verb={verb}, resource=nodes, "
@@ -94,14 +94,16 @@ class Access:
         match request.headers.get("authorization", "").split():
             case [scheme, token] if scheme.lower() == "bearer" and token.isascii():
                 spec = {"token": token}
-                status = await self._review(TOKEN_REVIEW, spec, "authenticated", AUTHENTICATED_S)
+                status = await self._create_review(
+                    TOKEN_REVIEW, spec, "authenticated", AUTHENTICATED_S
+                )
             case _:
                 status = {}
         if not status:
             raise UnauthorizedError("Unauthorized")
         return {("user" if k == "username" else k): v for k, v in status["user"].items()}
 
-    async def _review(self, kind: Kind, spec: Json, yes: str, keep_s: float) -> Json:
+    async def _create_review(self, kind: Kind, spec: Json, yes: str, keep_s: float) -> Json:
         """Create a TokenReview or SubjectAccessReview; return its status, or {} for a denial.
 
         `yes` names the status field that must be true. A success is cached for `keep_s`.

@@ -1,9 +1,9 @@
 """`/configz`: the agent's settings under the names of a KubeletConfiguration."""
 
 from wherry.agent.node.agent import Agent
-from wherry.agent.node.eviction.thresholds import Amount
+from wherry.agent.node.eviction.thresholds import ThresholdValue
 from wherry.agent.node.resources import ResourceSettings
-from wherry.agent.resources.allocatable import quantities
+from wherry.agent.resources.allocatable import format_quantities
 from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
 from wherry.api import Json
 from wherry.api.quantity import format_bytes
@@ -33,29 +33,33 @@ async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
         },
         "authorization": {"mode": "Webhook", "webhook": cached},
     }
-    return {"kubeletconfig": config | (_resources(agent, resources) if resources else {})}
+    return {
+        "kubeletconfig": config | (_resource_settings_json(agent, resources) if resources else {})
+    }
 
 
-def _resources(agent: Agent, settings: ResourceSettings) -> Json:
+def _resource_settings_json(agent: Agent, settings: ResourceSettings) -> Json:
     eviction, images, disk = settings.eviction, settings.images, agent.machine.disk()
     hard = [t for t in eviction.thresholds if t.grace_s is None]
     soft = [t for t in eviction.thresholds if t.grace_s is not None]
 
-    def shown(signal: str, value: Amount) -> str:
+    def format_threshold(signal: str, value: ThresholdValue) -> str:
         """Return the threshold's percentage or its cap, whichever applies to the node's disk."""
         size = (disk.inodes if signal.endswith("inodesFree") else disk.bytes).capacity
-        capped = value.percent is None or value.of(size) == value.quantity
+        capped = value.percent is None or value.absolute_value(size) == value.quantity
         return format_bytes(value.quantity or 0) if capped else f"{value.percent:g}%"
 
     return {
-        "systemReserved": quantities(settings.system_reserved),
-        "kubeReserved": quantities(settings.kube_reserved),
+        "systemReserved": format_quantities(settings.system_reserved),
+        "kubeReserved": format_quantities(settings.kube_reserved),
         "enforceNodeAllocatable": ["pods"],
         "podPidsLimit": settings.pod_pids or -1,
-        "evictionHard": {t.signal: shown(t.signal, t.least) for t in hard},
-        "evictionSoft": {t.signal: shown(t.signal, t.least) for t in soft},
+        "evictionHard": {t.signal: format_threshold(t.signal, t.least) for t in hard},
+        "evictionSoft": {t.signal: format_threshold(t.signal, t.least) for t in soft},
         "evictionSoftGracePeriod": {t.signal: f"{t.grace_s:.0f}s" for t in soft},
-        "evictionMinimumReclaim": {t.signal: shown(t.signal, t.reclaim) for t in hard + soft},
+        "evictionMinimumReclaim": {
+            t.signal: format_threshold(t.signal, t.reclaim) for t in hard + soft
+        },
         "evictionMaxPodGracePeriod": eviction.most_grace_s,
         "evictionPressureTransitionPeriod": f"{eviction.transition_s:.0f}s",
         "imageGCHighThresholdPercent": images.high_percent,

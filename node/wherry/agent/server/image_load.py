@@ -39,7 +39,7 @@ def load_images(request: Request, size: str, images: Sequence[str], runtime: Run
     async def run(client: Tunnel) -> None:
         with contextlib.suppress(OSError):  # the client has gone
             await client.write(SWITCHED)
-            answer, pieces = {}, _pieces(client, int(size))
+            answer, pieces = {}, _read_chunks(client, int(size))
             try:
                 await runtime.import_images(pieces)
                 await _require_images(runtime, images)
@@ -62,7 +62,7 @@ async def _require_images(runtime: Runtime, images: Sequence[str]) -> None:
             await asyncio.sleep(_LOOK_S)
 
 
-async def _pieces(client: Tunnel, left: int) -> AsyncIterator[bytes]:
+async def _read_chunks(client: Tunnel, left: int) -> AsyncIterator[bytes]:
     while left > 0:
         async with asyncio.timeout(IDLE_S):
             data = await client.read()

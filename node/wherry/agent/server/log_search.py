@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 
 from wherry.agent.logs.archive import LogArchive
-from wherry.agent.logs.description import Description, describe, selection
-from wherry.agent.logs.records import Pattern, time_of
-from wherry.agent.logs.search import Search
+from wherry.agent.logs.description import PodLogMetadata, build_pod_filter, pod_log_metadata
+from wherry.agent.logs.records import Pattern, record_time_ns
+from wherry.agent.logs.search import LogSearch
 from wherry.agent.node.agent import Agent
 from wherry.agent.runtime.interface import ContainerState
 from wherry.agent.runtime.logs import LogOptions
@@ -24,7 +24,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError
 from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery, Selected
 from wherry.api.times import parse_time
-from wherry.http import Stream
+from wherry.http import StreamingResponse
 
 POLL_S: Final = 0.5
 HEARTBEAT_S: Final = 5.0
@@ -33,7 +33,7 @@ THREADS: Final = 2
 _Batches = AsyncGenerator[Batch, None]
 
 
-class LogSearches:
+class LogSearchHandler:
     """Serves the `/logSearch` requests of one process; `archive` is None for hollow nodes."""
 
     def __init__(self, archive: LogArchive | None, clock: Clock) -> None:
@@ -41,7 +41,9 @@ class LogSearches:
         self._clock = clock
         self._threads = asyncio.Semaphore(THREADS)
 
-    def answer(self, agent: Agent, namespace: str, text: Callable[[str], str]) -> Stream:
+    def stream_results(
+        self, agent: Agent, namespace: str, text: Callable[[str], str]
+    ) -> StreamingResponse:
         """Stream the result of a log search; `text(name)` returns a query parameter.
 
         Raises:
@@ -49,16 +51,16 @@ class LogSearches:
         """
         query = LogQuery.parse(text)
         try:
-            selected = selection(namespace, parse_time(text("namespaceCreated")), query)
+            selected = build_pod_filter(namespace, parse_time(text("namespaceCreated")), query)
         except ValueError as error:
             raise BadRequestError(f"invalid namespaceCreated: {error}") from error
         if self._archive is None:
-            batches = self._hollow(agent, selected, query, Pattern(query.pattern))
+            batches = self._hollow_batches(agent, selected, query, Pattern(query.pattern))
         else:
-            batches = self._steps(
-                Search(self._archive, agent.name, namespace, selected, query, self._clock)
+            batches = self._batches_from_thread(
+                LogSearch(self._archive, agent.name, namespace, selected, query, self._clock)
             )
-        return Stream(self._encode(batches, follow=query.follow))
+        return StreamingResponse(self._encode(batches, follow=query.follow))
 
     async def _encode(self, batches: _Batches, *, follow: bool) -> AsyncGenerator[bytes, None]:
         due, caught_up = 0.0, False
@@ -74,24 +76,30 @@ class LogSearches:
                     caught_up = True
                     await asyncio.sleep(POLL_S)
 
-    async def _steps(self, search: Search) -> _Batches:
+    async def _batches_from_thread(self, search: LogSearch) -> _Batches:
         try:
             while True:
                 async with self._threads:
-                    batch = await asyncio.to_thread(search.step)
+                    batch = await asyncio.to_thread(search.next_batch)
                 yield batch
         finally:
             await asyncio.to_thread(search.close)
 
-    async def _hollow(
-        self, agent: Agent, selected: Callable[[Description], bool], query: LogQuery, text: Pattern
+    async def _hollow_batches(
+        self,
+        agent: Agent,
+        selected: Callable[[PodLogMetadata], bool],
+        query: LogQuery,
+        text: Pattern,
     ) -> _Batches:
         """Yield search batches from the simulated logs of hollow containers, one batch per pass."""
         seen: set[str] = set()
         options = LogOptions(timestamps=True)
         while True:
             now, lines = self._clock.now(), []
-            workers = [w for w in agent.workers() if w.pod and selected(describe(w.pod, now))]
+            workers = [
+                w for w in agent.workers() if w.pod and selected(pod_log_metadata(w.pod, now))
+            ]
             containers = frozenset(r.name for w in workers for r in w.runtime.containers)
             started = {
                 record.id: (worker.ref, record)
@@ -102,7 +110,7 @@ class LogSearches:
             }
             for pod, record in (each for key, each in started.items() if key not in seen):
                 async for piece in agent.host.read_log(pod, record, options, _not_running):
-                    at, line = time_of(piece), piece.rstrip(b"\n").partition(b" ")[2]
+                    at, line = record_time_ns(piece), piece.rstrip(b"\n").partition(b" ")[2]
                     if query.since_ns <= at < (query.until_ns or at + 1) and text.matches(line):
                         source = (agent.name, pod.name, pod.uid, record.name, record.attempt)
                         lines.append(LogLine(at, *source, "stdout", line.decode(), pod.namespace))

@@ -10,7 +10,7 @@ from typing import Final
 from urllib.parse import quote
 
 from wherry.api.errors import NotFoundError
-from wherry.http import Reply, Response, Stream
+from wherry.http import Reply, Response, StreamingResponse
 from wherry.http.message import TEXT
 
 VAR_LOG: Final = Path("/var/log")
@@ -26,11 +26,11 @@ async def node_logs(root: Path, parts: Sequence[str]) -> Reply:
     """
     path = root.joinpath(*parts)
     try:
-        listing = await asyncio.to_thread(_listing, root, path)
+        listing = await asyncio.to_thread(_directory_listing, root, path)
     except (OSError, ValueError) as error:
         raise NotFoundError("the server could not find the requested resource") from error
     if listing is None:
-        return Stream(_content(root, path), content_type=TEXT, headers=_HEADERS)
+        return StreamingResponse(_stream_file(root, path), content_type=TEXT, headers=_HEADERS)
     return Response(200, listing, "text/html; charset=utf-8", _HEADERS)
 
 
@@ -50,7 +50,7 @@ def _open(root: Path, path: Path) -> int:
         os.close(handle)
 
 
-def _listing(root: Path, path: Path) -> bytes | None:
+def _directory_listing(root: Path, path: Path) -> bytes | None:
     """Return an HTML listing if `path` is a directory; None if it is a file."""
     opened = _open(root, path)
     try:
@@ -66,7 +66,7 @@ def _listing(root: Path, path: Path) -> bytes | None:
     return "\n".join(["<!doctype html>", "<pre>", *links, "</pre>", ""]).encode(errors="replace")
 
 
-async def _content(root: Path, path: Path) -> AsyncGenerator[bytes, None]:
+async def _stream_file(root: Path, path: Path) -> AsyncGenerator[bytes, None]:
     try:
         file = os.fdopen(_open(root, path), "rb")
     except OSError:  # rotated away meanwhile

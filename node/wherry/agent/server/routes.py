@@ -27,7 +27,7 @@ import orjson
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.resources import NodeResources
 from wherry.agent.pod.lifecycle.restart import will_restart
-from wherry.agent.pod.lifecycle.termination import alive
+from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.runtime.interface import (
     ContainerRecord,
@@ -37,16 +37,16 @@ from wherry.agent.runtime.interface import (
 )
 from wherry.agent.runtime.logs import LogOptions
 from wherry.agent.server import pod_network
-from wherry.agent.server.access import Access
+from wherry.agent.server.access import RequestAuthorizer
 from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
-from wherry.agent.server.log_search import LogSearches
+from wherry.agent.server.log_search import LogSearchHandler
 from wherry.agent.server.node_logs import VAR_LOG, node_logs
 from wherry.agent.server.stats_pages import StatsPages
 from wherry.agent.server.streaming import dial, splice
 from wherry.agent.server.volume_files import VolumeFiles
 from wherry.agent.spec.views import pod_json
-from wherry.agent.stats.inspector import Inspector
+from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.clock import Clock
 from wherry.api.dialing import NODE_HEADER
 from wherry.api.errors import (
@@ -62,9 +62,9 @@ from wherry.api.errors import (
 from wherry.api.log_search import ALL_NAMESPACES
 from wherry.api.times import parse_time
 from wherry.client.api import Api
-from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
-from wherry.http.message import TEXT, Query, status_response
-from wherry.process.neighbours import with_neighbours
+from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
+from wherry.http.message import TEXT, QueryParameters, status_response
+from wherry.process.neighbours import with_neighbour_metrics
 
 log = logging.getLogger(__name__)
 LIMITS: Final = Limits(
@@ -81,7 +81,7 @@ kubernetes_healthcheck{name="ping",type="healthz"} 1
 """The agent's `/healthz` has one check, which passes whenever its server answers."""
 
 
-class Asked:
+class ParsedRequest:
     """A request with its parsed path and query parameters."""
 
     def __init__(self, request: Request) -> None:
@@ -90,19 +90,19 @@ class Asked:
         self.method = request.method
         self.headers = request.headers
         self.parts = unquote(path).strip("/").split("/")
-        self._query = Query(query)
+        self._query = QueryParameters(query)
 
-    def text(self, name: str) -> str:
+    def query_value(self, name: str) -> str:
         """Return the first value of the query parameter `name`; "" if it is absent."""
         return self._query.text(name)
 
-    def texts(self, name: str) -> Sequence[str]:
+    def query_values(self, name: str) -> Sequence[str]:
         """Return all values of the query parameter `name`."""
         return self._query.texts(name)
 
-    def flag(self, *names: str) -> bool:
+    def query_flag(self, *names: str) -> bool:
         """Tell whether any of the query parameters `names` is `1` or `true`."""
-        return any(self.text(name).lower() in ("1", "true") for name in names)
+        return any(self.query_value(name).lower() in ("1", "true") for name in names)
 
 
 class AgentServer:
@@ -130,20 +130,26 @@ class AgentServer:
         self._files = files
         self._agents = agents
         self._clock = clock
-        self._access = Access(api, clock, next(iter(agents)).name if len(agents) == 1 else "")
+        self._access = RequestAuthorizer(
+            api, clock, next(iter(agents)).name if len(agents) == 1 else ""
+        )
         self._settings = resources.settings if resources else None
         # A hollow node has no files, and one with another --log-dir may not own the machine's.
         self._has_var_log = resources is not None and resources.log_root.parent == VAR_LOG
-        self._searches = LogSearches(resources.archive if resources else None, clock)
-        inspector = resources.inspector if resources else Inspector()
+        self._searches = LogSearchHandler(resources.archive if resources else None, clock)
+        inspector = resources.inspector if resources else StatsInspector()
         self._inspector = inspector
         self._pages = cache(lambda agent: StatsPages(agent, inspector, clock))
 
     async def handle(self, request: Request) -> Reply:
         """Authorize and route one HTTP request; errors become Kubernetes Status responses."""
         try:
-            asked = Asked(request)
-            if self._files and asked.parts[:-1] == ["volumes"] and asked.text("action") == "send":
+            asked = ParsedRequest(request)
+            if (
+                self._files
+                and asked.parts[:-1] == ["volumes"]
+                and asked.query_value("action") == "send"
+            ):
                 await self._files.check_peer(request, asked.parts[1])
             else:
                 await self._access.check(request, asked.parts[0])
@@ -158,48 +164,59 @@ class AgentServer:
                 return status_response(NotImplementedStatusError(message))
             return status_response(InternalError(str(error)))
 
-    async def _route(self, request: Asked) -> Reply:
+    async def _route(self, request: ParsedRequest) -> Reply:
         parts = request.parts
         match parts:
             case ["healthz"]:
                 return Response(200, b"ok", TEXT)
             case ["metrics"] | ["metrics", "resource" | "cadvisor" | "probes" | "slis"]:
-                return Response(200, await self._metrics(request), _PROMETHEUS)
+                return Response(200, await self._serve_metrics(request), _PROMETHEUS)
             case ["pods"]:
-                return _json({"kind": "PodList", "apiVersion": "v1", "items": self._pods(request)})
+                return _json_response(
+                    {"kind": "PodList", "apiVersion": "v1", "items": self._list_pods(request)}
+                )
             case ["runningpods"]:
-                found = await self._node(request).runtime.list_pods()
-                items = [_as_pod(each) for each in found if each.running]
-                return _json({"kind": "PodList", "apiVersion": "v1", "items": items})
+                found = await self._requested_agent(request).runtime.list_pods()
+                items = [_running_pod_json(each) for each in found if each.running]
+                return _json_response({"kind": "PodList", "apiVersion": "v1", "items": items})
             case ["stats", "summary"]:
-                pages, brief = self._pages(self._node(request)), request.flag("only_cpu_and_memory")
-                return _json(await pages.summary(only_cpu_and_memory=brief))
+                pages, brief = (
+                    self._pages(self._requested_agent(request)),
+                    request.query_flag("only_cpu_and_memory"),
+                )
+                return _json_response(await pages.summary(only_cpu_and_memory=brief))
             case ["configz"]:
-                return _json(await configz(self._node(request), self._settings))
+                return _json_response(await configz(self._requested_agent(request), self._settings))
             case ["images"]:
-                size, images = request.text("bytes"), request.texts("image")
-                return load_images(request.whole, size, images, self._node(request).runtime)
+                size, images = request.query_value("bytes"), request.query_values("image")
+                return load_images(
+                    request.whole, size, images, self._requested_agent(request).runtime
+                )
             case ["volumes", volume]:
-                return self._volume_files().answer(request.whole, volume, request.text)
+                return self._volume_files().handle_action(
+                    request.whole, volume, request.query_value
+                )
             case ["logs", *path] if self._has_var_log:
                 return await node_logs(VAR_LOG, path)
             case ["logSearch", *named] if len(named) <= 1:
                 namespace = named[0] if named else ALL_NAMESPACES
-                return self._searches.answer(self._node(request), namespace, request.text)
+                return self._searches.stream_results(
+                    self._requested_agent(request), namespace, request.query_value
+                )
             case [_, namespace, pod, *rest]:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
             case _:
                 raise _no_such_path()
 
-    async def _metrics(self, request: Asked) -> bytes:
+    async def _serve_metrics(self, request: ParsedRequest) -> bytes:
         page = request.parts[-1]
         if page == "slis":
             return _INDICATORS
-        text = await self._pages(self._node(request)).metrics(page)
-        return await with_neighbours(text, self._neighbours) if page == "metrics" else text
+        text = await self._pages(self._requested_agent(request)).metrics(page)
+        return await with_neighbour_metrics(text, self._neighbours) if page == "metrics" else text
 
     async def _pod_route(
-        self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
+        self, request: ParsedRequest, verb: str, namespace: str, pod: str, rest: list[str]
     ) -> Reply:
         """Route a request about one pod, such as logs or exec.
 
@@ -209,7 +226,7 @@ class AgentServer:
             case "containerLogs", [container]:
                 if request.method != "GET":
                     raise MethodNotAllowedError("logs are read by GET")
-                return await self._logs(request, namespace, pod, container)
+                return await self._serve_logs(request, namespace, pod, container)
             case "exec", [*_, container] if len(rest) <= 2:
                 return await self._exec(request, namespace, pod, container)
             case "attach", [*_, container] if len(rest) <= 2:
@@ -217,14 +234,18 @@ class AgentServer:
             case "portForward", [] | [_]:
                 return await self._port_forward(request, namespace, pod)
             case "sockets", [] if request.method == "POST":
-                return await pod_network.sockets(*self._find(namespace, pod))
+                return await pod_network.sockets_response(*self._find_pod_worker(namespace, pod))
             case "written", [] if request.method == "POST":
-                return await pod_network.written(self._inspector, self._find(namespace, pod)[1])
+                return await pod_network.written_files_response(
+                    self._inspector, self._find_pod_worker(namespace, pod)[1]
+                )
             case "connect", [] if request.method == "POST":
-                host, port = request.text("host"), request.text("port")
-                return await pod_network.connect(*self._find(namespace, pod), host, port)
+                host, port = request.query_value("host"), request.query_value("port")
+                return await pod_network.connect_response(
+                    *self._find_pod_worker(namespace, pod), host, port
+                )
             case "dial", []:
-                return await self._dial(request, namespace, pod)
+                return await self._tunnel_to_pod_port(request, namespace, pod)
             case _:
                 raise _no_such_path()
 
@@ -233,9 +254,9 @@ class AgentServer:
             raise BadRequestError("the volumes of a hollow node have no files")
         return self._files
 
-    def _find(self, namespace: str, pod: str) -> tuple[Agent, PodWorker]:
+    def _find_pod_worker(self, namespace: str, pod: str) -> tuple[Agent, PodWorker]:
         for agent in self._agents:
-            worker = agent.find(namespace, pod)
+            worker = agent.find_worker(namespace, pod)
             if worker is not None:
                 return agent, worker
         raise NotFoundError(
@@ -244,78 +265,84 @@ class AgentServer:
 
     # -- logs -------------------------------------------------------------------------------
 
-    async def _logs(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
-        agent, worker = self._find(namespace, name)
-        previous = request.flag("previous")
+    async def _serve_logs(
+        self, request: ParsedRequest, namespace: str, name: str, container: str
+    ) -> Reply:
+        agent, worker = self._find_pod_worker(namespace, name)
+        previous = request.query_flag("previous")
         record = _record_for_logs(worker, container, previous=previous)
         options = log_options(request, self._clock.now())
 
-        async def running() -> bool:
+        async def is_running() -> bool:
             current = next((c for c in worker.runtime.containers if c.id == record.id), None)
             return current is not None and current.state is ContainerState.RUNNING
 
-        pieces = agent.host.read_log(worker.ref, record, options, running)
-        return Stream(pieces, content_type="text/plain")
+        pieces = agent.host.read_log(worker.ref, record, options, is_running)
+        return StreamingResponse(pieces, content_type="text/plain")
 
     # -- upgrades ---------------------------------------------------------------------------
 
-    async def _exec(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
-        agent, worker = self._find(namespace, name)
+    async def _exec(
+        self, request: ParsedRequest, namespace: str, name: str, container: str
+    ) -> Reply:
+        agent, worker = self._find_pod_worker(namespace, name)
         _require_upgrade(request)
-        record = _running(worker, container)
-        command = request.texts("command")
+        record = _require_running_container(worker, container)
+        command = request.query_values("command")
         if not command:
             raise BadRequestError("you must specify at least one command for the container")
-        tty = request.flag("tty")
+        tty = request.query_flag("tty")
         url = await agent.runtime.exec_url(
             record.id,
             command,
-            stdin=request.flag("input", "stdin"),
-            stdout=request.flag("output", "stdout"),
-            stderr=request.flag("error", "stderr") and not tty,
+            stdin=request.query_flag("input", "stdin"),
+            stdout=request.query_flag("output", "stdout"),
+            stderr=request.query_flag("error", "stderr") and not tty,
             tty=tty,
         )
         return _tunnel(request, url)
 
-    async def _attach(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
-        agent, worker = self._find(namespace, name)
+    async def _attach(
+        self, request: ParsedRequest, namespace: str, name: str, container: str
+    ) -> Reply:
+        agent, worker = self._find_pod_worker(namespace, name)
         _require_upgrade(request)
-        record = _running(worker, container)
+        record = _require_running_container(worker, container)
         pod = worker.pod
         spec = pod.container(container) if pod is not None else None
-        tty = spec.tty if spec is not None else request.flag("tty")
+        tty = spec.tty if spec is not None else request.query_flag("tty")
         url = await agent.runtime.attach_url(
             record.id,
-            stdin=request.flag("input", "stdin"),
-            stdout=request.flag("output", "stdout"),
-            stderr=request.flag("error", "stderr") and not tty,
+            stdin=request.query_flag("input", "stdin"),
+            stdout=request.query_flag("output", "stdout"),
+            stderr=request.query_flag("error", "stderr") and not tty,
             tty=tty,
         )
         return _tunnel(request, url)
 
-    async def _port_forward(self, request: Asked, namespace: str, name: str) -> Reply:
-        agent, worker = self._find(namespace, name)
+    async def _port_forward(self, request: ParsedRequest, namespace: str, name: str) -> Reply:
+        agent, worker = self._find_pod_worker(namespace, name)
         _require_upgrade(request)
         sandbox = worker.runtime.sandbox
         if sandbox is None or not sandbox.ready:
             raise BadRequestError(f"unable to forward port because pod {name} is not running")
-        texts = [t for text in request.texts("port") for t in text.split(",") if t]
+        texts = [t for text in request.query_values("port") for t in text.split(",") if t]
         if not all(t.isdecimal() for t in texts):
             raise BadRequestError(f"unable to parse ports {texts}")
         url = await agent.runtime.port_forward_url(sandbox.id, [int(t) for t in texts])
         return _tunnel(request, url)
 
-    async def _dial(self, request: Asked, namespace: str, name: str) -> Reply:
+    async def _tunnel_to_pod_port(self, request: ParsedRequest, namespace: str, name: str) -> Reply:
         """Tunnel the request to a TCP port of the pod's IP, for the API server's proxy.
 
         Unlike port-forward, this does not connect to the pod's loopback address.
         """
-        agent, worker = self._find(namespace, name)
+        agent, worker = self._find_pod_worker(namespace, name)
         _require_upgrade(request)
         sandbox = worker.runtime.sandbox
         if sandbox is None or not sandbox.ready:
             raise BadRequestError(f"unable to dial because pod {name} is not running")
-        port = request.text("port")
+        port = request.query_value("port")
         if not port.isdecimal():
             raise BadRequestError(f"unable to parse port {port!r}")
         address = await agent.runtime.pod_address(sandbox)
@@ -323,21 +350,21 @@ class AgentServer:
 
     # -- what runs ---------------------------------------------------------------------------
 
-    def _pods(self, request: Asked) -> list[Any]:
+    def _list_pods(self, request: ParsedRequest) -> list[Any]:
         asked = NODE_HEADER in request.headers
-        agents = [self._node(request)] if asked else self._agents
+        agents = [self._requested_agent(request)] if asked else self._agents
         return [pod_json(pod) for agent in agents for pod in agent.pods()]
 
-    def _node(self, request: Asked) -> Agent:
+    def _requested_agent(self, request: ParsedRequest) -> Agent:
         """Return the agent of the requested node; without a name, the first one."""
-        name = request.text("node") or request.headers.get(NODE_HEADER, "")
+        name = request.query_value("node") or request.headers.get(NODE_HEADER, "")
         for agent in self._agents:
             if name in ("", agent.name):
                 return agent
         raise NotFoundError(f'nodes "{name}" not found', name=name, kind="nodes")
 
 
-def listen(
+def create_server(
     agents: Collection[Agent],
     api: Api,
     clock: Clock,
@@ -354,7 +381,7 @@ def listen(
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
 
 
-def _as_pod(found: RuntimePod) -> dict[str, Any]:
+def _running_pod_json(found: RuntimePod) -> dict[str, Any]:
     """Return a minimal Pod JSON for `/runningpods`, from runtime data alone.
 
     The API may no longer have the pod.
@@ -362,7 +389,9 @@ def _as_pod(found: RuntimePod) -> dict[str, Any]:
     ref = found.pod
     return {
         "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid},
-        "spec": {"containers": [{"name": c.name, "image": c.image} for c in alive(found)]},
+        "spec": {
+            "containers": [{"name": c.name, "image": c.image} for c in live_containers(found)]
+        },
     }
 
 
@@ -370,7 +399,7 @@ def _no_such_path() -> NotFoundError:
     return NotFoundError("the server could not find the requested resource")
 
 
-def log_options(request: Asked, now: float) -> LogOptions:
+def log_options(request: ParsedRequest, now: float) -> LogOptions:
     """Read the parameters of a log request.
 
     Raises:
@@ -378,17 +407,17 @@ def log_options(request: Asked, now: float) -> LogOptions:
     """
     try:
         since = 0.0
-        if text := request.text("sinceSeconds"):
+        if text := request.query_value("sinceSeconds"):
             since = now - int(text)
-        elif text := request.text("sinceTime"):
+        elif text := request.query_value("sinceTime"):
             since = parse_time(text)
         return LogOptions(
-            follow=request.flag("follow"),
-            tail_lines=int(request.text("tailLines") or -1),
+            follow=request.query_flag("follow"),
+            tail_lines=int(request.query_value("tailLines") or -1),
             since=since,
-            timestamps=request.flag("timestamps"),
-            limit_bytes=int(request.text("limitBytes") or -1),
-            stream={"Stdout": "stdout", "Stderr": "stderr"}.get(request.text("stream"), ""),
+            timestamps=request.query_flag("timestamps"),
+            limit_bytes=int(request.query_value("limitBytes") or -1),
+            stream={"Stdout": "stdout", "Stderr": "stderr"}.get(request.query_value("stream"), ""),
         )
     except ValueError as error:
         raise BadRequestError(f"invalid log options: {error}") from error
@@ -416,21 +445,21 @@ def _record_for_logs(worker: PodWorker, container: str, *, previous: bool) -> Co
     return written[0]
 
 
-def _running(worker: PodWorker, container: str) -> ContainerRecord:
+def _require_running_container(worker: PodWorker, container: str) -> ContainerRecord:
     for record in worker.runtime.attempts(container):
         if record.state is ContainerState.RUNNING:
             return record
     raise NotFoundError(f'container not found ("{container}")')
 
 
-def _require_upgrade(request: Asked) -> None:
+def _require_upgrade(request: ParsedRequest) -> None:
     if "upgrade" not in request.headers.get("connection", "").lower():
         raise BadRequestError("Upgrade request required")
 
 
-def _tunnel(request: Asked, url: str) -> Reply:
+def _tunnel(request: ParsedRequest, url: str) -> Reply:
     return Upgrade(lambda client: splice(request.whole, url, client))
 
 
-def _json(value: Any) -> Reply:
+def _json_response(value: Any) -> Reply:
     return Response(200, orjson.dumps(value))

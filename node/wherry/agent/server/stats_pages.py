@@ -9,7 +9,7 @@ from wherry.agent.node.agent import Agent
 from wherry.agent.runtime.interface import ContainerStats
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats import metrics
-from wherry.agent.stats.inspector import Inspector, Placed
+from wherry.agent.stats.inspector import Placed, StatsInspector
 from wherry.agent.stats.model import CgroupStats
 from wherry.agent.stats.summary import NodeStats, summary
 from wherry.agent.stats.usage import UsageMeter
@@ -24,7 +24,7 @@ class StatsPages:
     A page that needs the container runtime raises `UnavailableError` while the runtime is down.
     """
 
-    def __init__(self, agent: Agent, inspector: Inspector, clock: Clock) -> None:
+    def __init__(self, agent: Agent, inspector: StatsInspector, clock: Clock) -> None:
         self._agent = agent
         self._inspector = inspector
         self._clock = clock
@@ -33,30 +33,30 @@ class StatsPages:
     async def summary(self, *, only_cpu_and_memory: bool) -> Json:
         """Return `/stats/summary`; without a recent cpu sample, measuring takes a second."""
         rates = await self._meter.measure()
-        node = await self._measure(rates.containers)
+        node = await self._measure_node(rates.containers)
         if not only_cpu_and_memory:
-            node = replace(node, pods=await self._inspector.with_files(node.pods))
+            node = replace(node, pods=await self._inspector.with_disk_usage(node.pods))
         return summary(node, rates, only_cpu_and_memory=only_cpu_and_memory)
 
     async def metrics(self, page: str) -> bytes:
         """Return a Prometheus page; `page` is `metrics`, `resource`, `cadvisor` or `probes`."""
         if page == "metrics":
-            return await self._own_metrics()
+            return await self._kubelet_metrics()
         if page == "probes":
             return metrics.probe_metrics((w.ref, w.probe_counts) for w in self._agent.workers())
-        node = await self._measure(await self._agent.runtime.stats())
+        node = await self._measure_node(await self._agent.runtime.stats())
         if page == "resource":
             return metrics.resource_metrics(node)
-        disks = await self._inspector.disk_use(metrics.cgroups_of(node))
+        disks = await self._inspector.swap_and_disk_io(metrics.cadvisor_cgroup_paths(node))
         return metrics.cadvisor_metrics(node, disks)
 
-    async def _own_metrics(self) -> bytes:
+    async def _kubelet_metrics(self) -> bytes:
         agent = self._agent
         claims = {
             (pod.metadata.namespace, volume.claim): volume
             for pod in agent.active_pods()
             if any(v.claim_name(pod.metadata.name) for v in pod.spec.volumes)
-            for volume in (await self._inspector.files(pod)).volumes
+            for volume in (await self._inspector.disk_usage(pod)).volumes
             if volume.claim
         }
         pods = [w.runtime for w in agent.workers()]
@@ -64,9 +64,9 @@ class StatsPages:
         own = metrics.kubelet_metrics(agent.name, pods, claims, volumes)
         return generate_latest(REGISTRY) + own
 
-    async def _measure(self, containers: Sequence[ContainerStats]) -> NodeStats:
+    async def _measure_node(self, containers: Sequence[ContainerStats]) -> NodeStats:
         machine, inspector = self._agent.machine, self._inspector
-        placed = await self._placed(containers)
+        placed = await self._pods_with_runtime(containers)
         memory, use, disk = machine.memory(), machine.memory_use(), machine.disk()
         of_containers = sum(c.memory_working_set_bytes for c in containers)
         working_set_bytes = max(memory.capacity - memory.available, of_containers)
@@ -83,15 +83,15 @@ class StatsPages:
                 major_page_faults=use.major_page_faults,
                 limit_bytes=memory.capacity,
             ),
-            pods=[p for p in await inspector.pods(placed, containers) if p.containers],
-            all_pods=await inspector.all_pods(),
+            pods=[p for p in await inspector.pod_stats(placed, containers) if p.containers],
+            all_pods=await inspector.kubepods_stats(),
             pids=machine.pids(),
             disk=disk,
             image_disk=await inspector.image_filesystem() or disk,
-            network=inspector.network(),
+            network=inspector.network_stats(),
         )
 
-    async def _placed(self, containers: Sequence[ContainerStats]) -> list[Placed]:
+    async def _pods_with_runtime(self, containers: Sequence[ContainerStats]) -> list[Placed]:
         """Return (Pod, runtime state) for the pods of `containers`.
 
         A pod without a worker, or gone from the API, gets a Pod that has only metadata.

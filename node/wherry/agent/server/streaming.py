@@ -44,7 +44,7 @@ async def splice(request: Request, url: str, client: Tunnel) -> None:
     except OSError as error:
         raise UnavailableError(f"the runtime's stream server does not answer: {error}") from error
     downstream.write(rewritten_head(request, url))
-    await _join(upstream, downstream, client)
+    await _relay_both_ways(upstream, downstream, client)
 
 
 async def dial(host: str, port: int) -> Callable[[Tunnel], Awaitable[None]]:
@@ -61,18 +61,18 @@ async def dial(host: str, port: int) -> Callable[[Tunnel], Awaitable[None]]:
 
     async def run(client: Tunnel) -> None:
         await client.write(SWITCHED)
-        await _join(upstream, downstream, client)
+        await _relay_both_ways(upstream, downstream, client)
 
     return run
 
 
-async def _join(
+async def _relay_both_ways(
     upstream: asyncio.StreamReader, downstream: asyncio.StreamWriter, client: Tunnel
 ) -> None:
     """Copy both ways until the server's side ends, then close the connection."""
     try:
         async with asyncio.TaskGroup() as tasks:
-            up = tasks.create_task(_send(client, downstream))
+            up = tasks.create_task(_copy_client_to_server(client, downstream))
             with suppress(OSError):  # either side went away: so does the other one
                 while data := await upstream.read(CHUNK):
                     await client.write(data)
@@ -81,7 +81,7 @@ async def _join(
         downstream.transport.abort()  # `close` would wait for a server that has stopped reading
 
 
-async def _send(client: Tunnel, downstream: asyncio.StreamWriter) -> None:
+async def _copy_client_to_server(client: Tunnel, downstream: asyncio.StreamWriter) -> None:
     """Copy the client's bytes to the server, and then its EOF."""
     with suppress(OSError):
         while data := await client.read():

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.spec.resources import STORAGE, amount, container_limits
+from wherry.agent.spec.resources import STORAGE, container_limits, parse_amount
 from wherry.agent.spec.views import (
     ConfigMap,
     Container,
@@ -50,7 +50,7 @@ class NodeFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class References:
+class ReferencedObjects:
     """ConfigMaps, Secrets (by name) and Services that a pod's environment is made from."""
 
     config_maps: Mapping[str, ConfigMap]
@@ -67,15 +67,15 @@ def expand(text: str, values: Mapping[str, str], room: int = MAX_TEXT) -> str:
         ContainerConfigError: the inserted values have more than `room` characters.
     """
 
-    def one(found: re.Match[str]) -> str:
+    def substitute(found: re.Match[str]) -> str:
         nonlocal room
         value = "$" if found[1] is None else values.get(found[1], found[0])
-        room = _take(room, value)
+        room = _charge_size_limit(room, value)
         return value
 
     # Behind the last parenthesis, the pattern would scan to the end again for each `$(`.
     end = text.rfind(")") + 1
-    return _REFERENCE.sub(one, text[:end]) + text[end:].replace("$$", "$")
+    return _REFERENCE.sub(substitute, text[:end]) + text[end:].replace("$$", "$")
 
 
 def expand_all(words: Iterable[str], values: Mapping[str, str]) -> tuple[str, ...]:
@@ -87,16 +87,16 @@ def expand_all(words: Iterable[str], values: Mapping[str, str]) -> tuple[str, ..
     room, expanded = MAX_TEXT, []
     for word in words:
         expanded.append(expand(word, values, room))
-        room = _take(room, expanded[-1])
+        room = _charge_size_limit(room, expanded[-1])
     return tuple(expanded)
 
 
-def names_in(text: str) -> set[str]:
+def referenced_variables(text: str) -> set[str]:
     """Return the variables that `text` names as `$(NAME)`."""
     return set(_REFERENCE.findall(text[: text.rfind(")") + 1])) - {""}
 
 
-def _take(room: int, *texts: str) -> int:
+def _charge_size_limit(room: int, *texts: str) -> int:
     room -= sum(map(len, texts))
     if room < 0:
         raise ContainerConfigError(
@@ -109,7 +109,7 @@ def _take(room: int, *texts: str) -> int:
 def environment(
     pod: Pod,
     container: Container,
-    references: References,
+    references: ReferencedObjects,
     node: NodeFacts,
     pod_ips: tuple[str, ...],
 ) -> dict[str, str]:
@@ -123,16 +123,16 @@ def environment(
     values = service_variables(
         references.services, pod.metadata.namespace, links=pod.spec.enable_service_links
     )
-    values |= _from_objects(container, references)
-    room = _take(MAX_TEXT, *values, *values.values())
+    values |= _env_from_values(container, references)
+    room = _charge_size_limit(MAX_TEXT, *values, *values.values())
     for variable in container.env:
         value = (
             expand(variable.value, values, room)
             if variable.value_from is None
-            else _sourced(variable.value_from, pod, container, references, node, pod_ips)
+            else _resolve_value_from(variable.value_from, pod, container, references, node, pod_ips)
         )
         if value is not None:
-            room = _take(room, variable.name, value)
+            room = _charge_size_limit(room, variable.name, value)
             values[variable.name] = value
     for name, text in values.items():
         if _NOT_TEXT.search(text):
@@ -143,7 +143,7 @@ def environment(
     return values
 
 
-def _from_objects(container: Container, references: References) -> dict[str, str]:
+def _env_from_values(container: Container, references: ReferencedObjects) -> dict[str, str]:
     values: dict[str, str] = {}
     room = MAX_TEXT
     for source in container.env_from:
@@ -157,18 +157,20 @@ def _from_objects(container: Container, references: References) -> dict[str, str
             secret = references.secrets.get(ref.name)
             if secret is None and not ref.optional:
                 raise ContainerConfigError(f'secret "{ref.name}" not found')
-            data = {k: _text(v) for k, v in secret.data.items()} if secret is not None else {}
+            data = (
+                {k: _decode_base64(v) for k, v in secret.data.items()} if secret is not None else {}
+            )
         for key, value in data.items():
-            room = _take(room, source.prefix, key, value)
+            room = _charge_size_limit(room, source.prefix, key, value)
             values[source.prefix + key] = value
     return values
 
 
-def _sourced(
+def _resolve_value_from(
     source: EnvVarSource,
     pod: Pod,
     container: Container,
-    references: References,
+    references: ReferencedObjects,
     node: NodeFacts,
     pod_ips: tuple[str, ...],
 ) -> str | None:
@@ -187,7 +189,7 @@ def _sourced(
     return ""
 
 
-def _config_map_key(ref: KeySelector, pod: Pod, references: References) -> str | None:
+def _config_map_key(ref: KeySelector, pod: Pod, references: ReferencedObjects) -> str | None:
     found = references.config_maps.get(ref.name)
     if found is None:
         if ref.optional:
@@ -202,7 +204,7 @@ def _config_map_key(ref: KeySelector, pod: Pod, references: References) -> str |
     return found.data[ref.key]
 
 
-def _secret_key(ref: KeySelector, pod: Pod, references: References) -> str | None:
+def _secret_key(ref: KeySelector, pod: Pod, references: ReferencedObjects) -> str | None:
     found = references.secrets.get(ref.name)
     if found is None:
         if ref.optional:
@@ -214,10 +216,10 @@ def _secret_key(ref: KeySelector, pod: Pod, references: References) -> str | Non
         raise ContainerConfigError(
             f"couldn't find key {ref.key} in Secret {pod.metadata.namespace}/{ref.name}"
         )
-    return _text(found.data[ref.key])
+    return _decode_base64(found.data[ref.key])
 
 
-def _file_key(ref: FileKeySelector, references: References) -> str | None:
+def _file_key(ref: FileKeySelector, references: ReferencedObjects) -> str | None:
     value = references.files.get((ref.volume_name, ref.path), {}).get(ref.key)
     if value is None and not ref.optional:
         raise ContainerConfigError(
@@ -226,7 +228,7 @@ def _file_key(ref: FileKeySelector, references: References) -> str | None:
     return value
 
 
-def _text(encoded: str) -> str:
+def _decode_base64(encoded: str) -> str:
     return base64.b64decode(encoded).decode(errors="surrogateescape")
 
 
@@ -241,8 +243,8 @@ def field_value(pod: Pod, path: str, node: NodeFacts, pod_ips: tuple[str, ...]) 
         "metadata.name": meta.name,
         "metadata.namespace": meta.namespace,
         "metadata.uid": meta.uid,
-        "metadata.labels": _key_values(meta.labels),
-        "metadata.annotations": _key_values(meta.annotations),
+        "metadata.labels": _format_key_values(meta.labels),
+        "metadata.annotations": _format_key_values(meta.annotations),
         "spec.nodeName": node.name,
         "spec.serviceAccountName": pod.spec.service_account_name or "default",
         "status.hostIP": node.ip,
@@ -257,17 +259,17 @@ def field_value(pod: Pod, path: str, node: NodeFacts, pod_ips: tuple[str, ...]) 
     raise ContainerConfigError(f"unsupported fieldPath: {path}")
 
 
-def _key_values(values: Mapping[str, str]) -> str:
-    return "\n".join(f'{k}="{_escaped(v)}"' for k, v in sorted(values.items()))
+def _format_key_values(values: Mapping[str, str]) -> str:
+    return "\n".join(f'{k}="{_go_escape(v)}"' for k, v in sorted(values.items()))
 
 
-def _escaped(text: str) -> str:
+def _go_escape(text: str) -> str:
     """Escape as Go's `strconv.Quote` does."""
     text = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return text if text.isprintable() else "".join(map(_printable, text))
+    return text if text.isprintable() else "".join(map(_escape_char, text))
 
 
-def _printable(char: str) -> str:
+def _escape_char(char: str) -> str:
     if char.isprintable():
         return char
     if char in _ESCAPES:
@@ -291,7 +293,9 @@ def resource_value(
     amounts = limits if which == "limits" else container.resources.requests
     unit = parse_quantity(divisor) or parse_quantity("1")
     of_node = {"cpu": node.cpu_millicores, "memory": node.memory_bytes, STORAGE: node.storage_bytes}
-    value = amount(name, amounts.get(name, 0)) or (of_node.get(name, 0) if which == "limits" else 0)
+    value = parse_amount(name, amounts.get(name, 0)) or (
+        of_node.get(name, 0) if which == "limits" else 0
+    )
     scaled = value / unit / (1000 if name == "cpu" else 1)
     return str(-(-scaled.numerator // scaled.denominator))
 
@@ -313,11 +317,11 @@ def service_variables(
             chosen[name] = service
     values: dict[str, str] = {}
     for name, service in chosen.items():
-        values |= _links(name.upper().replace("-", "_"), service)
+        values |= _service_link_variables(name.upper().replace("-", "_"), service)
     return values
 
 
-def _links(prefix: str, service: Service) -> dict[str, str]:
+def _service_link_variables(prefix: str, service: Service) -> dict[str, str]:
     ip = service.spec.cluster_ip
     host = f"[{ip}]" if ":" in ip else ip
     values = {f"{prefix}_SERVICE_HOST": ip}

@@ -136,7 +136,7 @@ class Container(View, frozen=True, kw_only=True):
     target_container_name: str = ""
 
     @property
-    def sidecar(self) -> bool:
+    def is_sidecar(self) -> bool:
         """Tell whether this init container is a sidecar, with `restartPolicy: Always`."""
         return self.restart_policy == "Always"
 
@@ -211,7 +211,7 @@ class PodSpec(View, frozen=True, kw_only=True):
     @property
     def sidecars(self) -> list[Container]:
         """Return the init containers with `restartPolicy: Always`, in their order."""
-        return [c for c in self.init_containers if c.sidecar]
+        return [c for c in self.init_containers if c.is_sidecar]
 
     @property
     def used_volumes(self) -> list[Volume]:
@@ -266,7 +266,7 @@ class Pod(View, frozen=True, kw_only=True):
     """The JSON that the pod was decoded from: see `decode_pod`."""
 
     @property
-    def static(self) -> bool:
+    def is_static(self) -> bool:
         """Tell whether this is a static pod, read from a manifest file on the node.
 
         The `kubernetes.io/config.source` annotation on a pod from the API does not count.
@@ -274,9 +274,9 @@ class Pod(View, frozen=True, kw_only=True):
         return not self.metadata.resource_version and CONFIG_SOURCE in self.metadata.annotations
 
     @property
-    def critical(self) -> bool:
+    def is_critical(self) -> bool:
         """Tell whether the pod is static, or has one of the two system priority classes."""
-        return self.static or self.spec.priority >= CRITICAL_PRIORITY
+        return self.is_static or self.spec.priority >= CRITICAL_PRIORITY
 
     @property
     def in_mesh(self) -> bool:

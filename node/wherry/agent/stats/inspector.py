@@ -1,7 +1,7 @@
 # ruff: noqa: ARG002 - the arguments are for the subclass
 """Measures pods' resource usage.
 
-`Inspector` uses only the runtime's stats; `LinuxInspector` also reads the kernel and the disk.
+`StatsInspector` uses only the runtime's stats; `LinuxStatsInspector` also reads the kernel and the disk.
 """
 
 import asyncio
@@ -12,24 +12,24 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.resources.cgroups.values import cgroup_of_class, driver_path, pod_cgroup
-from wherry.agent.resources.machine import Filesystem, filesystem
+from wherry.agent.resources.machine import Filesystem, filesystem_stats
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.interface import ContainerState, ContainerStats, Runtime, RuntimePod
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod
-from wherry.agent.stats.kernel import KernelCounters, interfaces
+from wherry.agent.stats.kernel import KernelCounters, interface_counters
 from wherry.agent.stats.model import (
     CgroupStats,
-    DiskUse,
-    Files,
-    Interface,
+    DiskUsage,
+    InterfaceStats,
+    PodDiskUsage,
     PodStats,
     RunningContainer,
-    Space,
-    total,
+    SwapAndDiskIo,
+    sum_disk_usage,
 )
-from wherry.agent.stats.written import is_empty, writable_layer, written
-from wherry.agent.storage.tree import measure
+from wherry.agent.stats.written import is_empty, largest_written_dirs, writable_layer
+from wherry.agent.storage.tree import measure_tree
 from wherry.agent.storage.volumes import Volumes
 from wherry.api.clock import Clock
 from wherry.api.objects.pod_network import Writes
@@ -40,10 +40,12 @@ REST: Final = 200
 MAX_REST_S: Final = 120.0
 
 
-class Inspector:
+class StatsInspector:
     """Measures pods' resource usage from the runtime's stats alone, as a hollow node does."""
 
-    async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
+    async def pod_stats(
+        self, pods: Sequence[Placed], stats: Iterable[ContainerStats]
+    ) -> list[PodStats]:
         """Return each pod's cpu, memory and rootfs usage from `stats`, without volumes and logs."""
         by_id = {s.id: s for s in stats}
         found = []
@@ -54,7 +56,7 @@ class Inspector:
                     CgroupStats(
                         cpu_ns=s.cpu_usage_ns, working_set_bytes=s.memory_working_set_bytes
                     ),
-                    Space(s.rootfs_used_bytes, s.rootfs_inodes),
+                    DiskUsage(s.rootfs_used_bytes, s.rootfs_inodes),
                 )
                 for record in runtime.containers
                 if record.state is ContainerState.RUNNING and (s := by_id.get(record.id))
@@ -66,19 +68,21 @@ class Inspector:
             found.append(PodStats(pod, whole, containers))
         return found
 
-    async def with_files(self, pods: Iterable[PodStats], *, fresh: bool = False) -> list[PodStats]:
+    async def with_disk_usage(
+        self, pods: Iterable[PodStats], *, fresh: bool = False
+    ) -> list[PodStats]:
         """Return `pods` with the disk usage of their volumes and logs added."""
-        return [replace(p, files=await self.files(p.pod, fresh=fresh)) for p in pods]
+        return [replace(p, files=await self.disk_usage(p.pod, fresh=fresh)) for p in pods]
 
-    async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
+    async def disk_usage(self, pod: Pod, *, fresh: bool = False) -> PodDiskUsage:
         """Return the disk usage of a pod's volumes and logs; cached, perhaps, unless `fresh`."""
-        return Files()
+        return PodDiskUsage()
 
-    async def writes(self, pod: Pod, runtime: RuntimePod) -> Writes:
+    async def find_stray_writes(self, pod: Pod, runtime: RuntimePod) -> Writes:
         """Return a pod's empty claims and where it writes; nothing here, on hollow nodes."""
         return Writes()
 
-    async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
+    async def swap_and_disk_io(self, cgroups: Sequence[str]) -> Mapping[str, SwapAndDiskIo]:
         """Return swap and disk I/O by cgroup path; empty here, where there are no cgroups."""
         return {}
 
@@ -86,7 +90,7 @@ class Inspector:
         """Return the number of volumes by plugin and state; empty here, on hollow nodes."""
         return {}
 
-    async def all_pods(self) -> CgroupStats | None:
+    async def kubepods_stats(self) -> CgroupStats | None:
         """Return the counters of the `kubepods` cgroup; None here, on hollow nodes."""
         return None
 
@@ -94,12 +98,12 @@ class Inspector:
         """Return the file system of images and writable layers; None here, on hollow nodes."""
         return None
 
-    def network(self) -> list[Interface]:
+    def network_stats(self) -> list[InterfaceStats]:
         """Return the counters of the node's network interfaces; none here, on hollow nodes."""
         return []
 
 
-class LinuxInspector(Inspector):
+class LinuxStatsInspector(StatsInspector):
     """Measures pods' resource usage from the runtime, cgroups, network interfaces and files."""
 
     def __init__(
@@ -116,31 +120,40 @@ class LinuxInspector(Inspector):
         self._volumes = volumes
         self._clock = clock
         self._kernel = KernelCounters()
-        self._files: dict[str, tuple[float, Files]] = {}
+        self._files: dict[str, tuple[float, PodDiskUsage]] = {}
         self._images = ""
 
-    async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
+    async def pod_stats(
+        self, pods: Sequence[Placed], stats: Iterable[ContainerStats]
+    ) -> list[PodStats]:
         """Return each pod's usage, with the counters of its cgroups and network interfaces."""
         driver = await self._runtime.cgroup_driver()
-        known = zip(await super().pods(pods, stats), pods, strict=True)
+        known = zip(await super().pod_stats(pods, stats), pods, strict=True)
         return await asyncio.to_thread(
             lambda: [
-                self._counted(s, r, pod_cgroup(p, self._root, driver).path) for s, (p, r) in known
+                self._with_kernel_counters(s, r, pod_cgroup(p, self._root, driver).path)
+                for s, (p, r) in known
             ]
         )
 
-    def _counted(self, stats: PodStats, runtime: RuntimePod, path: str) -> PodStats:
+    def _with_kernel_counters(self, stats: PodStats, runtime: RuntimePod, path: str) -> PodStats:
         kernel = self._kernel
-        sandbox = kernel.child(path, runtime.sandbox.id) if runtime.sandbox is not None else ""
+        sandbox = (
+            kernel.container_cgroup(path, runtime.sandbox.id) if runtime.sandbox is not None else ""
+        )
         if not sandbox:
             return stats  # none yet, or a virtual machine, which only its runtime can measure
         containers = [
-            replace(c, cgroup=kernel.cgroup(own)) if (own := kernel.child(path, c.record.id)) else c
+            replace(c, cgroup=kernel.cgroup_stats(own))
+            if (own := kernel.container_cgroup(path, c.record.id))
+            else c
             for c in stats.containers
         ]
-        return PodStats(stats.pod, kernel.cgroup(path), containers, kernel.network(sandbox))
+        return PodStats(
+            stats.pod, kernel.cgroup_stats(path), containers, kernel.network_stats(sandbox)
+        )
 
-    async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
+    async def disk_usage(self, pod: Pod, *, fresh: bool = False) -> PodDiskUsage:
         """Return the disk usage of the pod's volumes and logs, by walking their files.
 
         Unless `fresh`, a result is reused, for longer if the walk was slow.
@@ -149,59 +162,65 @@ class LinuxInspector(Inspector):
         self._files = {key: kept for key, kept in self._files.items() if began < kept[0]}
         if uid in self._files and not fresh:
             return self._files[uid][1]
-        logs = await asyncio.to_thread(_measure_each, self._logs.directory(pod_ref(pod)))
-        own = await asyncio.to_thread(_measure_all, self._volumes.own_files(uid))
-        files = Files(await self._volumes.usage(pod), logs, own)
+        logs = await asyncio.to_thread(_measure_subdirectories, self._logs.directory(pod_ref(pod)))
+        own = await asyncio.to_thread(_total_disk_usage, self._volumes.writable_agent_files(uid))
+        files = PodDiskUsage(await self._volumes.usage(pod), logs, own)
         now = self._clock.monotonic()
         self._files[uid] = (now + min((now - began) * REST, MAX_REST_S), files)
         return files
 
-    async def writes(self, pod: Pod, runtime: RuntimePod) -> Writes:
+    async def find_stray_writes(self, pod: Pod, runtime: RuntimePod) -> Writes:
         """Return a pod's empty claims, and if it has any, what its writable layers hold."""
         claims = self._volumes.local_claims(pod)
         running = [c for c in runtime.containers if c.state is ContainerState.RUNNING]
 
-        def look() -> Writes:
+        def scan_layers() -> Writes:
             empty = tuple(name for name, path in claims.items() if is_empty(path))
             mounts = Path("/proc/self/mountinfo").read_text(errors="replace").splitlines()
             layers = [(c.name, writable_layer(c.id, mounts)) for c in running if empty]
-            return Writes(empty, tuple(w for name, at in layers if at for w in written(name, at)))
+            return Writes(
+                empty, tuple(w for name, at in layers if at for w in largest_written_dirs(name, at))
+            )
 
-        return await asyncio.to_thread(look)
+        return await asyncio.to_thread(scan_layers)
 
-    async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
+    async def swap_and_disk_io(self, cgroups: Sequence[str]) -> Mapping[str, SwapAndDiskIo]:
         """Return swap usage and disk I/O for each cgroup path in `cgroups`."""
-        return await asyncio.to_thread(lambda: {p: self._kernel.disk_use(p) for p in cgroups})
+        return await asyncio.to_thread(
+            lambda: {p: self._kernel.swap_and_disk_io(p) for p in cgroups}
+        )
 
     def volume_counts(self, pods: Iterable[Pod]) -> Mapping[tuple[str, str], int]:
         """Count the volumes that `pods` need and those that are set up, by plugin and state."""
-        return self._volumes.counts(pods)
+        return self._volumes.count_by_plugin(pods)
 
-    async def all_pods(self) -> CgroupStats:
+    async def kubepods_stats(self) -> CgroupStats:
         """Return the counters of the `kubepods` cgroup, which covers all pods."""
         driver = await self._runtime.cgroup_driver()
-        return self._kernel.cgroup(driver_path(cgroup_of_class("Guaranteed", self._root), driver))
+        return self._kernel.cgroup_stats(
+            driver_path(cgroup_of_class("Guaranteed", self._root), driver)
+        )
 
     async def image_filesystem(self) -> Filesystem | None:
         """Return the file system of the runtime's images; None if the agent cannot see it."""
         self._images = self._images or await self._runtime.image_directory()
         try:
-            return filesystem(Path(self._images)) if self._images else None
+            return filesystem_stats(Path(self._images)) if self._images else None
         except OSError:
             return None
 
-    def network(self) -> list[Interface]:
+    def network_stats(self) -> list[InterfaceStats]:
         """Return the traffic counters of the node's network interfaces."""
-        return interfaces()
+        return interface_counters()
 
 
-def _measure_each(directory: Path) -> dict[str, Space]:
-    return {child.name: Space(*measure(child)) for child in directory.glob("*")}
+def _measure_subdirectories(directory: Path) -> dict[str, DiskUsage]:
+    return {child.name: DiskUsage(*measure_tree(child)) for child in directory.glob("*")}
 
 
-def _measure_all(paths: Iterable[Path]) -> Space:
+def _total_disk_usage(paths: Iterable[Path]) -> DiskUsage:
     spaces = []
     for path in paths:
         with suppress(OSError):
-            spaces.append(Space(path.stat().st_blocks * 512, 1))
-    return total(*spaces)
+            spaces.append(DiskUsage(path.stat().st_blocks * 512, 1))
+    return sum_disk_usage(*spaces)

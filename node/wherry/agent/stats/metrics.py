@@ -5,11 +5,11 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from prometheus_client import Metric, generate_latest
 
-from wherry.agent.probe.results import ProbeCounts
+from wherry.agent.probe.results import ProbeMetrics
 from wherry.agent.resources.cgroups.values import PERIOD_US
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
-from wherry.agent.stats.model import CgroupStats, DiskUse, Interface
+from wherry.agent.stats.model import CgroupStats, InterfaceStats, SwapAndDiskIo
 from wherry.agent.stats.summary import NodeStats
 from wherry.agent.storage.interface import VolumeUsage
 from wherry.api import version
@@ -17,8 +17,8 @@ from wherry.api import version
 Labels = Mapping[str, str]
 
 
-class _Page:
-    """A Prometheus page being built; names ending in `_total` are counters, others gauges."""
+class _MetricsPage:
+    """A Prometheus page being built; names ending in `_total_requests` are counters, others gauges."""
 
     def __init__(self, at: float | None = None) -> None:
         self._at = at
@@ -49,7 +49,7 @@ class _Page:
 
 def resource_metrics(node: NodeStats) -> bytes:
     """Return `/metrics/resource`, which metrics-server reads."""
-    page = _Page(node.at)
+    page = _MetricsPage(node.at)
     page.add_usage({}, "node", node.whole)
     for stats in node.pods:
         of_pod = {"namespace": stats.pod.metadata.namespace, "pod": stats.pod.metadata.name}
@@ -62,16 +62,16 @@ def resource_metrics(node: NodeStats) -> bytes:
     return generate_latest(page)
 
 
-def cgroups_of(node: NodeStats) -> list[str]:
+def cadvisor_cgroup_paths(node: NodeStats) -> list[str]:
     """Return the paths of the cgroups that `/metrics/cadvisor` shows in full."""
     cgroups = [node.all_pods, *(pod.cgroup for pod in node.pods)]
     cgroups += [container.cgroup for pod in node.pods for container in pod.containers]
     return [cgroup.path for cgroup in cgroups if cgroup is not None and cgroup.path]
 
 
-def cadvisor_metrics(node: NodeStats, disks: Mapping[str, DiskUse]) -> bytes:
+def cadvisor_metrics(node: NodeStats, disks: Mapping[str, SwapAndDiskIo]) -> bytes:
     """Return `/metrics/cadvisor`; rows for whole pods have empty `container` and `image` labels."""
-    page, info = _Page(node.at), node.info
+    page, info = _MetricsPage(node.at), node.info
     machine = {"boot_id": info.boot_id, "machine_id": info.machine_id}
     page.add(
         machine, "machine", cpu_cores=info.cpu_millicores / 1000, memory_bytes=info.memory_bytes
@@ -103,7 +103,7 @@ def cadvisor_metrics(node: NodeStats, disks: Mapping[str, DiskUse]) -> bytes:
 
 
 def _add_cgroup(
-    page: _Page, labels: Labels, cgroup: CgroupStats, disks: Mapping[str, DiskUse]
+    page: _MetricsPage, labels: Labels, cgroup: CgroupStats, disks: Mapping[str, SwapAndDiskIo]
 ) -> None:
     page.add_usage(labels, "container", cgroup)
     if not cgroup.path:
@@ -141,7 +141,7 @@ def _add_cgroup(
         )
 
 
-def _add_network(page: _Page, labels: Labels, interfaces: Iterable[Interface]) -> None:
+def _add_network(page: _MetricsPage, labels: Labels, interfaces: Iterable[InterfaceStats]) -> None:
     for name, received, sent in interfaces:
         for direction, traffic in (("receive", received), ("transmit", sent)):
             page.add(
@@ -154,9 +154,9 @@ def _add_network(page: _Page, labels: Labels, interfaces: Iterable[Interface]) -
             )
 
 
-def probe_metrics(pods: Iterable[tuple[PodRef, ProbeCounts]]) -> bytes:
+def probe_metrics(pods: Iterable[tuple[PodRef, ProbeMetrics]]) -> bytes:
     """Return the Prometheus page `/metrics/probes`, with probe results and durations."""
-    page = _Page()
+    page = _MetricsPage()
     for pod, counts in pods:
         of_pod = {"namespace": pod.namespace, "pod": pod.name, "pod_uid": pod.uid}
         for (container, kind), seconds in counts.seconds.items():
@@ -180,7 +180,7 @@ def kubelet_metrics(
 
     `claims` is keyed by PVC namespace and name, `volumes` by plugin and state.
     """
-    page = _Page()
+    page = _MetricsPage()
     page.add({"node": node}, "kubelet", node_name=1)
     page.add(version.BUILD_LABELS, "kubernetes", build_info=1)
     page.add({}, "kubelet", running_pods=sum(any(s.ready for s in p.sandboxes) for p in pods))

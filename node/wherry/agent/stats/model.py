@@ -40,7 +40,7 @@ class DiskIo(NamedTuple):
     written_bytes: int
 
 
-class DiskUse(NamedTuple):
+class SwapAndDiskIo(NamedTuple):
     """A cgroup's swap usage and disk I/O, which are read only for `/metrics/cadvisor`."""
 
     swap_bytes: int
@@ -56,7 +56,7 @@ class Traffic(NamedTuple):
     dropped: int
 
 
-class Interface(NamedTuple):
+class InterfaceStats(NamedTuple):
     """The counters of a network interface."""
 
     name: str
@@ -64,34 +64,34 @@ class Interface(NamedTuple):
     sent: Traffic
 
 
-class Space(NamedTuple):
+class DiskUsage(NamedTuple):
     """The disk usage of files."""
 
     bytes: int = 0
     inodes: int = 0
 
 
-def total(*spaces: Space) -> Space:
+def sum_disk_usage(*spaces: DiskUsage) -> DiskUsage:
     """Return the sum of the bytes and inodes of `spaces`."""
-    return Space(sum(s.bytes for s in spaces), sum(s.inodes for s in spaces))
+    return DiskUsage(sum(s.bytes for s in spaces), sum(s.inodes for s in spaces))
 
 
 @dataclass(frozen=True, slots=True)
-class Files:
+class PodDiskUsage:
     """The disk usage of a pod's volumes, and of its logs by container name.
 
     `own` is that of /etc/hosts and the termination messages, which containers can write too.
     """
 
     volumes: Sequence[VolumeUsage] = ()
-    logs: Mapping[str, Space] = field(default_factory=dict)
-    own: Space = field(default_factory=Space)
+    logs: Mapping[str, DiskUsage] = field(default_factory=dict)
+    own: DiskUsage = field(default_factory=DiskUsage)
 
     @property
-    def ephemeral(self) -> Space:
+    def ephemeral(self) -> DiskUsage:
         """Return the usage of logs, ephemeral volumes and `own` on the node's disk."""
-        local = (Space(v.used_bytes, v.inodes_used) for v in self.volumes if v.ephemeral)
-        return total(*local, *self.logs.values(), self.own)
+        local = (DiskUsage(v.used_bytes, v.inodes_used) for v in self.volumes if v.ephemeral)
+        return sum_disk_usage(*local, *self.logs.values(), self.own)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ class RunningContainer:
 
     record: ContainerRecord
     cgroup: CgroupStats
-    rootfs: Space
+    rootfs: DiskUsage
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,19 +110,21 @@ class PodStats:
     pod: Pod
     cgroup: CgroupStats
     containers: Sequence[RunningContainer] = ()
-    network: Sequence[Interface] = ()
-    files: Files = field(default_factory=Files)
+    network: Sequence[InterfaceStats] = ()
+    files: PodDiskUsage = field(default_factory=PodDiskUsage)
 
     @property
-    def rootfs(self) -> Space:
+    def rootfs(self) -> DiskUsage:
         """Return the disk usage of the writable layers."""
-        return total(*(c.rootfs for c in self.containers))
+        return sum_disk_usage(*(c.rootfs for c in self.containers))
 
     @property
-    def ephemeral(self) -> Space:
+    def ephemeral(self) -> DiskUsage:
         """Return the pod's ephemeral storage usage."""
-        return total(self.rootfs, self.files.ephemeral)
+        return sum_disk_usage(self.rootfs, self.files.ephemeral)
 
     def ephemeral_bytes(self, container: RunningContainer) -> int:
         """Return a container's ephemeral storage usage: its writable layer plus its logs."""
-        return container.rootfs.bytes + self.files.logs.get(container.record.name, Space()).bytes
+        return (
+            container.rootfs.bytes + self.files.logs.get(container.record.name, DiskUsage()).bytes
+        )

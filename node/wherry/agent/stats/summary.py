@@ -3,9 +3,15 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from wherry.agent.resources.machine import Filesystem, MachineInfo, Supply
-from wherry.agent.stats.model import CgroupStats, Interface, PodStats, RunningContainer, Space
-from wherry.agent.stats.usage import Usage
+from wherry.agent.resources.machine import Filesystem, MachineInfo, ResourceSupply
+from wherry.agent.stats.model import (
+    CgroupStats,
+    DiskUsage,
+    InterfaceStats,
+    PodStats,
+    RunningContainer,
+)
+from wherry.agent.stats.usage import CpuUsage
 from wherry.agent.storage.interface import VolumeUsage
 from wherry.api import Json
 from wherry.api.times import format_time
@@ -23,23 +29,23 @@ class NodeStats:
     info: MachineInfo
     whole: CgroupStats
     all_pods: CgroupStats | None
-    pids: Supply
+    pids: ResourceSupply
     disk: Filesystem
     image_disk: Filesystem
-    network: Sequence[Interface]
+    network: Sequence[InterfaceStats]
     pods: Sequence[PodStats]
 
 
-def summary(node: NodeStats, rates: Usage, *, only_cpu_and_memory: bool = False) -> Json:
+def summary(node: NodeStats, rates: CpuUsage, *, only_cpu_and_memory: bool = False) -> Json:
     """Return the JSON of `/stats/summary`.
 
     Cpu rates are averaged over `windowSeconds`, a field that only Wherry has.
     """
-    return _Summary(node, rates, brief=only_cpu_and_memory).render()
+    return _SummaryRenderer(node, rates, brief=only_cpu_and_memory).render()
 
 
-class _Summary:
-    def __init__(self, node: NodeStats, rates: Usage, *, brief: bool) -> None:
+class _SummaryRenderer:
+    def __init__(self, node: NodeStats, rates: CpuUsage, *, brief: bool) -> None:
         self._node = node
         self._rates = rates
         self._brief = brief
@@ -51,53 +57,55 @@ class _Summary:
             "nodeName": node.name,
             "startTime": format_time(node.info.booted_at),
             "windowSeconds": round(rates.window_s, 3),
-            **self._compute(node.whole, rates.machine_nanocores),
+            **self._render_cpu_and_memory(node.whole, rates.machine_nanocores),
         }
         if node.all_pods is not None:
-            together = self._compute(node.all_pods, sum(rates.nanocores.values()))
+            together = self._render_cpu_and_memory(node.all_pods, sum(rates.nanocores.values()))
             shown["systemContainers"] = [{"name": "pods", **together}]
         if not self._brief:
-            images = self._disk(node.image_disk)
+            images = self._render_filesystem(node.image_disk)
             running = node.pids.capacity - node.pids.available
             shown |= {
-                "fs": self._disk(node.disk),
+                "fs": self._render_filesystem(node.disk),
                 "runtime": {"imageFs": images, "containerFs": images},
                 "rlimit": {"time": self._time, "maxpid": node.pids.capacity, "curproc": running},
-                "network": self._network(node.network),
+                "network": self._render_network(node.network),
             }
-        return {"node": shown, "pods": [self._pod(pod) for pod in node.pods]}
+        return {"node": shown, "pods": [self._render_pod(pod) for pod in node.pods]}
 
-    def _pod(self, stats: PodStats) -> Json:
+    def _render_pod(self, stats: PodStats) -> Json:
         meta = stats.pod.metadata
         rate = sum(self._rates.nanocores.get(c.record.id, 0) for c in stats.containers)
         shown: Json = {
             "podRef": {"name": meta.name, "namespace": meta.namespace, "uid": meta.uid},
             "startTime": stats.pod.status.start_time,
-            "containers": [self._container(stats, c) for c in stats.containers],
-            **self._compute(stats.cgroup, rate),
+            "containers": [self._render_container(stats, c) for c in stats.containers],
+            **self._render_cpu_and_memory(stats.cgroup, rate),
         }
         if not self._brief:
             shown |= {
-                "network": self._network(stats.network),
-                "volume": [self._volume(v, meta.namespace) for v in stats.files.volumes],
-                "ephemeral-storage": self._disk(self._node.disk, stats.ephemeral),
+                "network": self._render_network(stats.network),
+                "volume": [self._render_volume(v, meta.namespace) for v in stats.files.volumes],
+                "ephemeral-storage": self._render_filesystem(self._node.disk, stats.ephemeral),
                 "process_stats": {"process_count": stats.cgroup.threads},
             }
         return shown
 
-    def _container(self, stats: PodStats, container: RunningContainer) -> Json:
+    def _render_container(self, stats: PodStats, container: RunningContainer) -> Json:
         record = container.record
         shown: Json = {
             "name": record.name,
             "startTime": format_time(record.started_at),
-            **self._compute(container.cgroup, self._rates.nanocores.get(record.id)),
+            **self._render_cpu_and_memory(container.cgroup, self._rates.nanocores.get(record.id)),
         }
         if not self._brief:
-            shown["rootfs"] = self._disk(self._node.image_disk, container.rootfs)
-            shown["logs"] = self._disk(self._node.disk, stats.files.logs.get(record.name, Space()))
+            shown["rootfs"] = self._render_filesystem(self._node.image_disk, container.rootfs)
+            shown["logs"] = self._render_filesystem(
+                self._node.disk, stats.files.logs.get(record.name, DiskUsage())
+            )
         return shown
 
-    def _compute(self, cgroup: CgroupStats, nanocores: int | None) -> Json:
+    def _render_cpu_and_memory(self, cgroup: CgroupStats, nanocores: int | None) -> Json:
         cpu = {"time": self._time, "usageCoreNanoSeconds": cgroup.cpu_ns}
         memory = {"time": self._time, "workingSetBytes": cgroup.working_set_bytes}
         if nanocores is not None:
@@ -113,8 +121,8 @@ class _Summary:
             }
         return {"cpu": cpu, "memory": memory}
 
-    def _disk(self, disk: Filesystem, part: Space | None = None) -> Json:
-        used = part or Space(disk.used_bytes, disk.inodes.capacity - disk.inodes.available)
+    def _render_filesystem(self, disk: Filesystem, part: DiskUsage | None = None) -> Json:
+        used = part or DiskUsage(disk.used_bytes, disk.inodes.capacity - disk.inodes.available)
         return {
             "time": self._time,
             "capacityBytes": disk.bytes.capacity,
@@ -125,14 +133,14 @@ class _Summary:
             "inodesUsed": used.inodes,
         }
 
-    def _volume(self, volume: VolumeUsage, namespace: str) -> Json:
-        size = Supply(volume.capacity_bytes, volume.available_bytes)
-        disk = Filesystem(size, Supply(volume.inodes, volume.inodes_free))
+    def _render_volume(self, volume: VolumeUsage, namespace: str) -> Json:
+        size = ResourceSupply(volume.capacity_bytes, volume.available_bytes)
+        disk = Filesystem(size, ResourceSupply(volume.inodes, volume.inodes_free))
         claim = {"pvcRef": {"name": volume.claim, "namespace": namespace}} if volume.claim else {}
-        used = Space(volume.used_bytes, volume.inodes_used)
-        return {"name": volume.name, **self._disk(disk, used), **claim}
+        used = DiskUsage(volume.used_bytes, volume.inodes_used)
+        return {"name": volume.name, **self._render_filesystem(disk, used), **claim}
 
-    def _network(self, interfaces: Sequence[Interface]) -> Json:
+    def _render_network(self, interfaces: Sequence[InterfaceStats]) -> Json:
         shown = {
             name: {
                 "name": name,

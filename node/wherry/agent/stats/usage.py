@@ -20,7 +20,7 @@ KEEP_S: Final = 10.0
 """A sample is kept for this long, so that frequent requests do not shorten the window."""
 
 
-class Counting(Protocol):
+class ContainerStatsSource(Protocol):
     """A runtime with counters of its containers' usage."""
 
     async def stats(self) -> list[ContainerStats]:
@@ -28,7 +28,7 @@ class Counting(Protocol):
         ...
 
 
-class CountingMachine(Protocol):
+class MachineCpuSource(Protocol):
     """A machine with a counter of its cpu time."""
 
     def cpu_usage_ns(self) -> int | None:
@@ -37,7 +37,7 @@ class CountingMachine(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
+class CpuSample:
     """The containers' usage counters at one moment, and the machine's cpu time `machine_ns`."""
 
     at: float
@@ -51,7 +51,7 @@ class Sample:
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
+class CpuUsage:
     """CPU usage over the last `window_s`; rates in billionths of a core, by container id."""
 
     at: float
@@ -62,20 +62,22 @@ class Usage:
     machine_ns: int
 
 
-def usage(before: Sample, after: Sample) -> Usage:
+def cpu_usage_between(before: CpuSample, after: CpuSample) -> CpuUsage:
     """Return the cpu rates between two samples; a container new in `after` has no rate."""
     window_s = after.at - before.at
     was = before.cpu_ns
     rates = {c: _rate(was[c], ns, window_s) for c, ns in after.cpu_ns.items() if c in was}
     machine = _rate(before.machine_ns, after.machine_ns, window_s)
-    return Usage(after.at, window_s, after.containers, rates, machine, after.machine_ns)
+    return CpuUsage(after.at, window_s, after.containers, rates, machine, after.machine_ns)
 
 
 def _rate(before: int, after: int, window_s: float) -> int:
     return max(0, round((after - before) / window_s))
 
 
-def comparable(before: Sample | None, now: float, running: Sequence[ContainerStats]) -> bool:
+def is_usable_baseline(
+    before: CpuSample | None, now: float, running: Sequence[ContainerStats]
+) -> bool:
     """Tell whether `before` is 1 to 60 s old and has a counter for each `running` container."""
     if before is None or not LEAST_S <= now - before.at <= MAX_S:
         return False
@@ -85,14 +87,16 @@ def comparable(before: Sample | None, now: float, running: Sequence[ContainerSta
 class UsageMeter:
     """Measures cpu usage rates by sampling the counters of a runtime and a machine."""
 
-    def __init__(self, runtime: Counting, machine: CountingMachine, clock: Clock) -> None:
+    def __init__(
+        self, runtime: ContainerStatsSource, machine: MachineCpuSource, clock: Clock
+    ) -> None:
         self._runtime = runtime
         self._machine = machine
         self._clock = clock
-        self._before: Sample | None = None
+        self._before: CpuSample | None = None
         self._one = asyncio.Lock()
 
-    async def measure(self) -> Usage:
+    async def measure(self) -> CpuUsage:
         """Return the CPU usage, after a second at most.
 
         Raises:
@@ -101,7 +105,7 @@ class UsageMeter:
         async with self._one:
             now = await self._sample()
             before = self._before
-            if before is None or not comparable(before, now.at, now.containers):
+            if before is None or not is_usable_baseline(before, now.at, now.containers):
                 before = now
                 await asyncio.sleep(LEAST_S)
                 now = await self._sample()
@@ -109,11 +113,11 @@ class UsageMeter:
                 self._before = now
             else:
                 self._before = before
-            return usage(before, now)
+            return cpu_usage_between(before, now)
 
-    async def _sample(self) -> Sample:
+    async def _sample(self) -> CpuSample:
         containers = tuple(await self._runtime.stats())
         machine_ns = self._machine.cpu_usage_ns()
         if machine_ns is None:
             machine_ns = sum(c.cpu_usage_ns for c in containers)
-        return Sample(self._clock.now(), containers, machine_ns)
+        return CpuSample(self._clock.now(), containers, machine_ns)

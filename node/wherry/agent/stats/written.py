@@ -28,7 +28,7 @@ def writable_layer(container_id: str, mountinfo: Iterable[str]) -> Path | None:
     return None
 
 
-def _entries(root: Path) -> Iterator[tuple[str, int | None]]:
+def _walk_sizes(root: Path) -> Iterator[tuple[str, int | None]]:
     """Yield (directory, size) for each file below `root`, and a size of None for other entries.
 
     The pod owns the tree, and may swap a directory for a link: `fwalk` does not follow it.
@@ -46,14 +46,14 @@ def _entries(root: Path) -> Iterator[tuple[str, int | None]]:
 
 def is_empty(volume: Path) -> bool:
     """Tell whether a directory is known to hold no file."""
-    sizes = [size for _, size in islice(_entries(volume), 100)] if volume.is_dir() else []
+    sizes = [size for _, size in islice(_walk_sizes(volume), 100)] if volume.is_dir() else []
     return 0 < len(sizes) < 100 and all(size is None for size in sizes)
 
 
-def written(container: str, layer: Path) -> list[Written]:
+def largest_written_dirs(container: str, layer: Path) -> list[Written]:
     """Return the largest directories of a writable layer, without those for temporary files."""
     sizes = Counter[str]()
-    for directory, size in islice(_entries(layer), _MAX_ENTRIES):
+    for directory, size in islice(_walk_sizes(layer), _MAX_ENTRIES):
         if size and directory.isprintable() and not _SCRATCH.search(f"{directory}/"):
             sizes[directory] += size
     return [Written(container, *each) for each in sizes.most_common(_MAX_DIRECTORIES)]

@@ -23,7 +23,7 @@ from wherry.agent.plugins.interface import PodPlugin
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.spec.views import Pod
 from wherry.agent.spec.volume_views import BundleProjection, CertificateProjection, Volume
-from wherry.agent.storage.projection import Credential, MountError
+from wherry.agent.storage.projection import CertificateKeyPair, MountError
 from wherry.api.clock import Clock
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import (
@@ -54,7 +54,7 @@ _BLOCK: Final = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFIC
 T = TypeVar("T", TrustBundle, CertificateRequest)
 
 
-class PendingError(MountError):
+class CertificatePendingError(MountError):
     """A pod certificate or the ClusterTrustBundles are not available yet.
 
     A volume that already has files keeps them.
@@ -62,11 +62,11 @@ class PendingError(MountError):
 
 
 @dataclass(slots=True)
-class _Slot:
+class _CertificateState:
     pod: Pod
     wanted: CertificateProjection
     task: "asyncio.Task[None] | None" = None
-    credential: Credential | None = None
+    credential: CertificateKeyPair | None = None
     problem: str = ""
     issued: asyncio.Event = field(default_factory=asyncio.Event)
     news: asyncio.Event = field(default_factory=asyncio.Event)
@@ -106,7 +106,7 @@ class PodCertificates(PodPlugin):
         )
         self._requests.add_listener(self._request_changed)
         self._watched: set[Kind] = set()
-        self._slots: dict[str, dict[tuple[str, int], _Slot]] = {}
+        self._slots: dict[str, dict[tuple[str, int], _CertificateState]] = {}
         """The pods' certificates by pod uid, and then by volume and index of the source."""
 
     async def run(self) -> None:
@@ -114,11 +114,13 @@ class PodCertificates(PodPlugin):
         async with self._tasks:
             await asyncio.Future()
 
-    async def contents(self, pod: Pod, volume: Volume) -> dict[int, Credential | bytes]:
+    async def projection_contents(
+        self, pod: Pod, volume: Volume
+    ) -> dict[int, CertificateKeyPair | bytes]:
         """Return the credentials and bundles of a volume, by the index of their source.
 
         Raises:
-            PendingError: a certificate is not issued yet, or the bundles are not listed yet.
+            CertificatePendingError: a certificate is not issued yet, or the bundles are not listed yet.
             MountError: a bundle that is not optional does not exist.
         """
         sources = dict(enumerate(volume.projected.sources if volume.projected else ()))
@@ -126,24 +128,29 @@ class PodCertificates(PodPlugin):
         wanted = {i: s.pod_certificate for i, s in sources.items() if s.pod_certificate}
         if not bundles and not wanted:
             return {}
-        if pod.static:
+        if pod.is_static:
             raise MountError("a static pod gets no clusterTrustBundle and no podCertificate")
-        self._watch(self._bundles)
+        self._ensure_informer(self._bundles)
         first = pod.metadata.uid not in self._slots
         self._slots.setdefault(pod.metadata.uid, {})
-        slots = {i: self._slot(pod, (volume.name, i), each) for i, each in wanted.items()}
+        slots = {
+            i: self._ensure_certificate_state(pod, (volume.name, i), each)
+            for i, each in wanted.items()
+        }
         if first:
             with suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_ANSWER_S):
                     for event in (self._bundles.synced, *(s.issued for s in slots.values())):
                         await event.wait()
         if not self._bundles.synced.is_set():
-            raise PendingError("no API server has listed the ClusterTrustBundles yet")
-        found: dict[int, Credential | bytes] = {i: self._anchors(b) for i, b in bundles.items()}
+            raise CertificatePendingError("no API server has listed the ClusterTrustBundles yet")
+        found: dict[int, CertificateKeyPair | bytes] = {
+            i: self._trust_anchors(b) for i, b in bundles.items()
+        }
         for index, slot in slots.items():
             if slot.credential is None:
                 why = slot.problem or f'the signer "{slot.wanted.signer_name}" has not answered'
-                raise PendingError(f"credential bundle is not issued yet: {why}")
+                raise CertificatePendingError(f"credential bundle is not issued yet: {why}")
             found[index] = slot.credential
         return found
 
@@ -153,17 +160,19 @@ class PodCertificates(PodPlugin):
             if slot.task is not None:
                 slot.task.cancel()
 
-    def _watch(self, informer: Informer[T]) -> None:
+    def _ensure_informer(self, informer: Informer[T]) -> None:
         if informer.kind not in self._watched:
             self._watched.add(informer.kind)
             self._tasks.create_task(informer.run())
 
-    def _slot(self, pod: Pod, key: tuple[str, int], wanted: CertificateProjection) -> _Slot:
+    def _ensure_certificate_state(
+        self, pod: Pod, key: tuple[str, int], wanted: CertificateProjection
+    ) -> _CertificateState:
         slots = self._slots[pod.metadata.uid]
         if key not in slots:
-            self._watch(self._requests)
-            slot = slots[key] = _Slot(pod, wanted)
-            slot.task = self._tasks.create_task(self._keep(slot))
+            self._ensure_informer(self._requests)
+            slot = slots[key] = _CertificateState(pod, wanted)
+            slot.task = self._tasks.create_task(self._keep_renewed(slot))
         return slots[key]
 
     def _bundle_changed(self, _old: TrustBundle | None, _new: TrustBundle | None) -> None:
@@ -178,7 +187,7 @@ class PodCertificates(PodPlugin):
         for slot in self._slots.get(new.spec.pod_uid, {}).values() if new else ():
             slot.news.set()
 
-    def _anchors(self, wanted: BundleProjection) -> bytes:
+    def _trust_anchors(self, wanted: BundleProjection) -> bytes:
         """Return the certificates of the selected bundles, sorted, each once."""
         if wanted.name:
             chosen = [each for each in self._bundles.values() if each.metadata.name == wanted.name]
@@ -187,7 +196,7 @@ class PodCertificates(PodPlugin):
             selector = wanted.label_selector.compiled() if wanted.label_selector else None
             chosen = [
                 each
-                for each in self._of_signer(wanted.signer_name)
+                for each in self._bundles_of_signer(wanted.signer_name)
                 if selector is not None and selector.matches(each.metadata.labels)
             ]
             missing = (
@@ -196,22 +205,22 @@ class PodCertificates(PodPlugin):
             )
         if not chosen and not wanted.optional:
             raise MountError(missing)
-        return b"".join(sorted({b for each in chosen for b in _blocks(each.spec.trust_bundle)}))
+        return b"".join(sorted({b for each in chosen for b in _pem_blocks(each.spec.trust_bundle)}))
 
-    def _of_signer(self, signer: str) -> list[TrustBundle]:
+    def _bundles_of_signer(self, signer: str) -> list[TrustBundle]:
         return [each for each in self._bundles.values() if each.spec.signer_name == signer]
 
-    def _roots(self, slot: _Slot) -> set[str]:
-        return {each.spec.trust_bundle for each in self._of_signer(slot.wanted.signer_name)}
+    def _signer_roots(self, slot: _CertificateState) -> set[str]:
+        return {each.spec.trust_bundle for each in self._bundles_of_signer(slot.wanted.signer_name)}
 
-    async def _keep(self, slot: _Slot) -> None:
+    async def _keep_renewed(self, slot: _CertificateState) -> None:
         """Obtain a pod's certificate, and renew it until cancelled."""
         await self._bundles.synced.wait()
         backoff = Backoff(self._rng, first_s=1.0, most_s=60.0)
         while True:
-            roots = self._roots(slot)
+            roots = self._signer_roots(slot)
             try:
-                key, status = await self._obtain(slot)
+                key, status = await self._obtain_certificate(slot)
             except (StatusError, UnavailableError, MountError) as error:
                 slot.problem = str(error)
                 if not isinstance(error, UnavailableError):
@@ -221,19 +230,23 @@ class PodCertificates(PodPlugin):
                 await asyncio.sleep(LOOK_S if refused else backoff.next_s())
                 continue
             backoff.reset()
-            slot.credential = Credential(key, b"".join(_blocks(status.certificate_chain)))
+            slot.credential = CertificateKeyPair(
+                key, b"".join(_pem_blocks(status.certificate_chain))
+            )
             slot.issued.set()
             self._changed(slot.pod.metadata.uid)
-            await self._until_due(slot, status, roots)
+            await self._wait_until_refresh(slot, status, roots)
 
-    async def _until_due(self, slot: _Slot, status: CertificateStatus, roots: set[str]) -> None:
+    async def _wait_until_refresh(
+        self, slot: _CertificateState, status: CertificateStatus, roots: set[str]
+    ) -> None:
         """Wait until `beginRefreshAt`, or until the signer's trust bundles differ from `roots`.
 
         The monotonic clock is checked too, so that renewal works on a node whose date is behind.
         """
         due_at = parse_time(status.begin_refresh_at)
         began, young_s = self._clock.monotonic(), due_at - parse_time(status.not_before)
-        while self._roots(slot) == roots:
+        while self._signer_roots(slot) == roots:
             slot.news.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):
@@ -242,7 +255,7 @@ class PodCertificates(PodPlugin):
             if age_s >= young_s or (age_s >= LOOK_S and self._clock.now() >= due_at):
                 return
 
-    async def _obtain(self, slot: _Slot) -> tuple[bytes, CertificateStatus]:
+    async def _obtain_certificate(self, slot: _CertificateState) -> tuple[bytes, CertificateStatus]:
         """Generate a key, submit a PodCertificateRequest, and return the key and issued status.
 
         Raises:
@@ -251,7 +264,7 @@ class PodCertificates(PodPlugin):
         from wherry.pki.pod import create_request  # cryptography takes 12 MB
 
         signer, namespace = slot.wanted.signer_name, slot.pod.metadata.namespace
-        body = await self._request(slot.pod, slot.wanted)
+        body = await self._build_certificate_request(slot.pod, slot.wanted)
         try:
             key, stub = await asyncio.to_thread(create_request, slot.wanted.key_type)
         except ValueError as error:  # earlier releases did not validate the projection
@@ -272,7 +285,9 @@ class PodCertificates(PodPlugin):
             raise MountError(f'the signer "{signer}" answered {said}')
         return key, seen.status
 
-    async def _request(self, pod: Pod, wanted: CertificateProjection) -> dict[str, Any]:
+    async def _build_certificate_request(
+        self, pod: Pod, wanted: CertificateProjection
+    ) -> dict[str, Any]:
         meta, name = pod.metadata, pod.spec.service_account_name or "default"
         account = Decoder(Meta)(await self._api.get(SERVICE_ACCOUNT, name, meta.namespace))
         node = Decoder(Meta)(await self._api.get(NODE, self._node))
@@ -293,7 +308,7 @@ class PodCertificates(PodPlugin):
         }
 
 
-def _blocks(text: str) -> list[bytes]:
+def _pem_blocks(text: str) -> list[bytes]:
     """Return each certificate of a PEM text as a normalized block, dropping other text."""
     bodies = ("".join(body.split()) for body in _BLOCK.findall(text))
     lines = ("".join(f"{b[at : at + 64]}\n" for at in range(0, len(b), 64)) for b in bodies)

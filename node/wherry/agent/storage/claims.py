@@ -38,7 +38,7 @@ async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> Persi
     meta = pod.metadata
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, volume.claim_name(meta.name), meta.namespace)
     claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
-    if why := _unusable(claim, pod, volume):
+    if why := _why_claim_unusable(claim, pod, volume):
         raise MountError(f"error processing PVC {claim.metadata.key}: {why}")
     raw = await api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
     found = _decode(raw)
@@ -54,7 +54,7 @@ async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> Persi
     return found
 
 
-def _unusable(claim: PersistentVolumeClaim, pod: Pod, volume: Volume) -> str:
+def _why_claim_unusable(claim: PersistentVolumeClaim, pod: Pod, volume: Volume) -> str:
     owner = claim.metadata.controller
     if volume.ephemeral is not None and (owner is None or owner.uid != pod.metadata.uid):
         return f"PVC was not created for pod {pod.metadata.key} (pod is not owner)"

@@ -13,7 +13,7 @@ from typing import Final
 
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 from wherry.system.write_probe import WriteProbe
 
 log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class DiskCheck:
     def __init__(self, directories: Sequence[Path]) -> None:
         self._probes = {path: WriteProbe(path, period=6) for path in directories}
         self._threads = VolumeThreads(BLOCKED_S)
-        self._trouble = Trouble(log, "the agent's directories can be written again")
+        self._trouble = FailureLogger(log, "the agent's directories can be written again")
 
     def problem(self) -> str | None:
         """Return cause and remedy while a directory cannot be written; otherwise None."""
@@ -42,15 +42,15 @@ class DiskCheck:
         """Test every 10 s whether the agent's directories can be written, until cancelled."""
         while True:
             if why := await self._check():
-                self._trouble.failed(f"no pod can start on this node: {why}")
+                self._trouble.record_failure(f"no pod can start on this node: {why}")
             else:
-                self._trouble.succeeded()
+                self._trouble.record_success()
             await asyncio.sleep(PERIOD_S)
 
     async def _check(self) -> str:
         for directory, probe in self._probes.items():
             try:
-                await self._threads.call(directory, _write_in, probe)
+                await self._threads.call(directory, _run_write_probe, probe)
             except MountError as error:
                 return str(error)
             except OSError as error:
@@ -59,6 +59,6 @@ class DiskCheck:
         return ""
 
 
-def _write_in(probe: WriteProbe) -> None:
+def _run_write_probe(probe: WriteProbe) -> None:
     probe.directory.mkdir(parents=True, exist_ok=True)
     probe.check()

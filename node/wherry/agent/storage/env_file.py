@@ -8,7 +8,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.spec.environment import ContainerConfigError
-from wherry.agent.storage.tree import path_of, pinned
+from wherry.agent.storage.tree import open_path_fd, proc_fd_path
 from wherry.system.text import decode
 
 MAX_BYTES: Final = 1 << 20
@@ -35,15 +35,15 @@ def _read(volume: Path, path: str) -> bytes:
     Containers write the volume, and a link could make the agent read any file of the node.
     """
     with ExitStack() as held:
-        fd = held.enter_context(pinned(volume))
+        fd = held.enter_context(open_path_fd(volume))
         for name in PurePosixPath(path.lstrip("/")).parts:
             if name == "..":
                 raise ValueError("must not contain '..'")
-            fd = held.enter_context(pinned(name, fd))
+            fd = held.enter_context(open_path_fd(name, fd))
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode) or status.st_size > MAX_BYTES:
             raise ValueError(f"not a regular file of at most {MAX_BYTES} bytes")
-        return held.enter_context(path_of(fd).open("rb")).read(MAX_BYTES)
+        return held.enter_context(proc_fd_path(fd).open("rb")).read(MAX_BYTES)
 
 
 def _parse(text: str) -> dict[str, str]:

@@ -21,7 +21,7 @@ import msgspec
 import orjson
 
 from wherry.agent.spec.views import Pod
-from wherry.agent.storage.interface import Request
+from wherry.agent.storage.interface import VolumeRequest
 from wherry.agent.storage.projection import MountError
 from wherry.api.clock import Clock
 from wherry.api.errors import (
@@ -54,8 +54,8 @@ Grow = Callable[[int], Awaitable[bool]]
 
 
 @dataclass(slots=True)
-class _Mounted:
-    request: Request
+class _TrackedVolume:
+    request: VolumeRequest
     grow: Grow
     can_grow: Callable[[], bool]
     size_bytes: int
@@ -64,7 +64,7 @@ class _Mounted:
     """The last attempt has failed for good."""
 
 
-class Expansion:
+class VolumeExpander:
     """Grows the file systems of mounted volumes when their PersistentVolumeClaims are resized.
 
     `event` records an event about a pod: (pod, type, reason, message).
@@ -77,16 +77,16 @@ class Expansion:
         self._node = node
         self._clock = clock
         self._event = event
-        self._mounted: dict[Path, _Mounted] = {}
+        self._mounted: dict[Path, _TrackedVolume] = {}
         self._wake = asyncio.Event()
 
-    def follow(
-        self, request: Request, grow: Grow, can_grow: Callable[[], bool] = lambda: True
+    def track_volume(
+        self, request: VolumeRequest, grow: Grow, can_grow: Callable[[], bool] = lambda: True
     ) -> None:
         """Track a mounted volume for expansion, if it has a claim that the pod may write to."""
         if request.persistent is not None and not request.read_only:
             size_bytes = request.persistent.capacity_bytes
-            self._mounted[request.directory] = _Mounted(request, grow, can_grow, size_bytes)
+            self._mounted[request.directory] = _TrackedVolume(request, grow, can_grow, size_bytes)
             self._wake.set()
 
     def forget(self, directory: Path) -> None:
@@ -118,7 +118,7 @@ class Expansion:
                     text = f"MountVolume.NodeExpandVolume failed {about} : {error}"
                     self._event(request.pod, "Warning", "FileSystemResizeFailed", text)
 
-    async def _expand(self, mounted: _Mounted) -> bool:
+    async def _expand(self, mounted: _TrackedVolume) -> bool:
         """Grow a volume's file system if its claim calls for that; return whether it grew."""
         meta = mounted.request.pod.metadata
         name = mounted.request.volume.claim_name(meta.name)
@@ -143,10 +143,12 @@ class Expansion:
             return grown
         return False
 
-    async def _expand_claim(self, mounted: _Mounted, claim: PersistentVolumeClaim) -> bool:
+    async def _expand_claim(self, mounted: _TrackedVolume, claim: PersistentVolumeClaim) -> bool:
         raw = await self._api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
         volume = msgspec.json.decode(raw, type=PersistentVolume)
-        claim = await self._write(claim, {"allocatedResourceStatuses": {"storage": _IN_PROGRESS}})
+        claim = await self._patch_claim_status(
+            claim, {"allocatedResourceStatuses": {"storage": _IN_PROGRESS}}
+        )
         try:
             if not await mounted.grow(volume.capacity_bytes):
                 return False
@@ -156,14 +158,18 @@ class Expansion:
                 given_up = mounted.failed and claim.requested_bytes != volume.capacity_bytes
                 refused = isinstance(error, PluginError) and error.code in _INFEASIBLE_CODES
                 mounted.failed = True
-                status = _failed(claim, error, self._clock.now(), infeasible=given_up or refused)
-                await self._write(claim, status)
+                status = _resize_failed_status(
+                    claim, error, self._clock.now(), infeasible=given_up or refused
+                )
+                await self._patch_claim_status(claim, status)
             raise
         mounted.size_bytes, mounted.failed = volume.capacity_bytes, False
-        await self._write(claim, expansion_status(claim) | {"capacity": volume.spec.capacity})
+        await self._patch_claim_status(
+            claim, expansion_status(claim) | {"capacity": volume.spec.capacity}
+        )
         return True
 
-    async def _write(
+    async def _patch_claim_status(
         self, claim: PersistentVolumeClaim, status: dict[str, Any]
     ) -> PersistentVolumeClaim:
         meta = claim.metadata
@@ -176,7 +182,7 @@ class Expansion:
         return msgspec.json.decode(raw, type=PersistentVolumeClaim)
 
 
-def _failed(
+def _resize_failed_status(
     claim: PersistentVolumeClaim, error: Exception, now: float, *, infeasible: bool
 ) -> dict[str, Any]:
     """Return the status of a claim whose file system could not be grown."""

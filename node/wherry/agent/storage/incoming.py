@@ -11,9 +11,9 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.storage.tree import make_open_directory, remove_tree
+from wherry.agent.storage.tree import make_world_writable_dir, remove_tree
 from wherry.process.files import sync_directory
-from wherry.system.file_tree import DIRECTORY_FLAGS, Entry, TreeWriter, Type
+from wherry.system.file_tree import DIRECTORY_FLAGS, EntryType, TreeEntry, TreeWriter
 
 INCOMING: Final = ".incoming"
 """The folder beside the volumes for trees that are being received; the agent empties it when it
@@ -23,7 +23,7 @@ _NO_REPLACE, _EXCHANGE = 1, 2
 _CURRENT_DIRECTORY: Final = -100
 
 
-class Incoming:
+class IncomingTree:
     """A directory tree being received in a staging directory, to be moved to `target`.
 
     All methods block, and raise `OSError`.
@@ -38,22 +38,26 @@ class Incoming:
         self.path = Path(tempfile.mkdtemp(dir=target.parent / INCOMING))
         self.writer = TreeWriter(self.path)
         self._target, self._overwrite = target, overwrite
-        self._compare = merge and not _empty(target)
+        self._compare = merge and not _is_empty(target)
 
-    def write(self, entries: list[Entry]) -> None:
+    def write(self, entries: list[TreeEntry]) -> None:
         """Write the next received entries; raise `OSError` on a conflict with the target."""
         if not self._compare:
             self.writer.write(entries)
             return
         for entry in entries:
-            path = os.fsdecode(self.writer.path(entry))
+            path = os.fsdecode(self.writer.entry_path(entry))
             self.writer.write([entry])  # checks the name
-            if entry.type not in (Type.MORE, Type.END) and os.path.lexists(self._target / path):
+            if entry.type not in (EntryType.MORE, EntryType.END) and os.path.lexists(
+                self._target / path
+            ):
                 old = stat.S_ISDIR((self._target / path).lstat().st_mode)
-                if old != (entry.type is Type.DIRECTORY):
-                    raise _exists(path, "is a directory on one side only; --replace")
+                if old != (entry.type is EntryType.DIRECTORY):
+                    raise _conflict_error(path, "is a directory on one side only; --replace")
                 if not (old or self._overwrite):
-                    raise _exists(path, "is in the volume already; --overwrite or --replace")
+                    raise _conflict_error(
+                        path, "is in the volume already; --overwrite or --replace"
+                    )
 
     def sync(self) -> None:
         """Flush the received files to disk; raise `OSError` if the transfer is incomplete."""
@@ -61,18 +65,18 @@ class Incoming:
             raise OSError(errno.EPROTO, "the stream of files ended early")
         fd = os.open(self.path, DIRECTORY_FLAGS)
         try:
-            _check(_libc.syncfs(fd), self.path)
+            _check_errno(_libc.syncfs(fd), self.path)
         finally:
             os.close(fd)
 
-    def place(self) -> None:
+    def move_into_place(self) -> None:
         """Rename the received tree to the target directory, which must not exist yet."""
         _rename(self.path, self._target, _NO_REPLACE)
         sync_directory(self._target.parent)
 
     def replace(self, former: Path) -> None:
         """Atomically swap the received tree with the target; old content ends up at `former`."""
-        make_open_directory(self._target)
+        make_world_writable_dir(self._target)
         _rename(self.path, former, _NO_REPLACE)
         _rename(former, self._target, _EXCHANGE)
         sync_directory(self._target.parent)
@@ -82,8 +86,8 @@ class Incoming:
 
         An empty target also gets the owner and mode of the received tree.
         """
-        make_open_directory(self._target)
-        if _empty(self._target):
+        make_world_writable_dir(self._target)
+        if _is_empty(self._target):
             top = self.path.stat()
             os.chown(self._target, top.st_uid, top.st_gid)
             self._target.chmod(stat.S_IMODE(top.st_mode))
@@ -116,7 +120,7 @@ class Incoming:
         remove_tree(self.path)
 
 
-def _empty(path: Path) -> bool:
+def _is_empty(path: Path) -> bool:
     try:
         with os.scandir(path) as children:
             return next(children, None) is None
@@ -124,7 +128,7 @@ def _empty(path: Path) -> bool:
         return True
 
 
-def _exists(path: str, why: str) -> OSError:
+def _conflict_error(path: str, why: str) -> OSError:
     return OSError(errno.EEXIST, f"{path!r} {why} would allow that")
 
 
@@ -135,9 +139,9 @@ def _rename(
     old_parent: int = _CURRENT_DIRECTORY,
     new_parent: int = _CURRENT_DIRECTORY,
 ) -> None:
-    _check(_libc.renameat2(old_parent, bytes(old), new_parent, bytes(new), flags), new)
+    _check_errno(_libc.renameat2(old_parent, bytes(old), new_parent, bytes(new), flags), new)
 
 
-def _check(result: int, path: Path) -> None:
+def _check_errno(result: int, path: Path) -> None:
     if result:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), repr(str(path))[1:-1])

@@ -15,7 +15,7 @@ STATE: Final = "volume-state"
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class VolumeRequest:
     """The input of a `VolumeDriver`: one volume of one pod, with its directory.
 
     Attributes:
@@ -38,7 +38,7 @@ class Request:
         return self.volume if self.persistent is None else self.persistent.spec
 
     @property
-    def shared(self) -> bool:
+    def is_outside_agent_dir(self) -> bool:
         """Whether the files lie outside the agent's directory, maybe on a file server."""
         volume = self.volume
         return any(
@@ -46,7 +46,7 @@ class Request:
         )
 
     @property
-    def block(self) -> bool:
+    def is_block(self) -> bool:
         """Whether containers get a device instead of a file system."""
         return self.persistent is not None and self.persistent.spec.volume_mode == "Block"
 
@@ -68,7 +68,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Mounted:
+class MountedVolume:
     """A volume that is ready; with `relabel` the runtime gives it the pod's SELinux label."""
 
     path: Path
@@ -97,7 +97,7 @@ class VolumeDriver(Protocol):
     Calls are idempotent, and raise a `WherryError` or an `OSError`.
     """
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Make the volume, or adopt the one that an earlier agent made."""
         ...
 
@@ -105,6 +105,6 @@ class VolumeDriver(Protocol):
         """Undo `set_up`, also a half-done one, and remove the directory; the pod may be unknown."""
         ...
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
+    async def usage(self, request: VolumeRequest, path: Path) -> VolumeUsage | None:
         """Return the usage of a volume set up at `path`; None if its type reports none."""
         ...

@@ -16,7 +16,7 @@ from wherry.agent.storage.tree import is_mount
 SHOWN: Final = ("kubernetes.io~empty-dir", "kubernetes.io~local-volume", "kubernetes.io~nfs")
 
 
-def show(volume: Path, target: Path, mounter: Mounter) -> None:
+def bind_at_kubelet_path(volume: Path, target: Path, mounter: Mounter) -> None:
     """Bind-mount `volume` on `target`, unless that is already a mount or the same path."""
     if target.resolve() == volume.resolve() or is_mount(target):
         return
@@ -26,7 +26,7 @@ def show(volume: Path, target: Path, mounter: Mounter) -> None:
     mounter.bind(volume, target)
 
 
-def hide(pod_dir: Path, mounter: Mounter) -> None:
+def unmount_kubelet_paths(pod_dir: Path, mounter: Mounter) -> None:
     """Unmount a pod's bind mounts below `--kubelet-dir`, and remove the empty directories."""
     plugins = [pod_dir / "volumes" / plugin for plugin in SHOWN]
     for plugin in filter(Path.is_dir, plugins):

@@ -17,7 +17,7 @@ from typing import Final, Literal
 import msgspec
 import orjson
 
-from wherry.agent.storage.interface import Request
+from wherry.agent.storage.interface import VolumeRequest
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import is_mount
@@ -34,7 +34,7 @@ _ANSWER_S: Final = 5.0
 _FSTAB: Final = Path("/etc/fstab")
 
 
-class Disks:
+class KnownMountPoints:
     """The mount points that have held volumes, which are remembered in `file`. The methods block."""
 
     def __init__(self, file: Path, fstab: Path = _FSTAB) -> None:
@@ -45,20 +45,20 @@ class Disks:
         """Note the mount point that holds `path`; a full or read-only disk is no error."""
         point = next((each for each in _ancestors(path) if is_mount(each)), None)
         with self._lock, contextlib.suppress(OSError):
-            if point is not None and str(point) not in (known := self._known()):
+            if point is not None and str(point) not in (known := self._remembered_mount_points()):
                 atomic_write(self._file, os.fsencode("\0".join([*known, str(point)])))
 
-    def absent(self, path: Path) -> Path | None:
+    def find_unmounted_disk(self, path: Path) -> Path | None:
         """Return the mount point above `path` on which a disk belongs and none is mounted."""
-        expected = {*self._known(), *self._listed()}
+        expected = {*self._remembered_mount_points(), *self._fstab_mount_points()}
         return next((p for p in _ancestors(path) if str(p) in expected and not is_mount(p)), None)
 
-    def _known(self) -> list[str]:
+    def _remembered_mount_points(self) -> list[str]:
         with contextlib.suppress(FileNotFoundError):
             return os.fsdecode(self._file.read_bytes()).split("\0")
         return []
 
-    def _listed(self) -> list[str]:
+    def _fstab_mount_points(self) -> list[str]:
         with contextlib.suppress(OSError):
             rows = map(str.split, os.fsdecode(self._fstab.read_bytes()).splitlines())
             points = (row[1] for row in rows if len(row) > 2 and not row[0].startswith("#"))
@@ -73,7 +73,9 @@ def _ancestors(path: Path) -> list[Path]:
     return [real, *real.parents][:-1]
 
 
-async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: Request) -> None:
+async def refuse_lost_volume(
+    api: Api, threads: VolumeThreads, disks: KnownMountPoints, request: VolumeRequest
+) -> None:
     """Raise `MountError` if a node-local volume has lost its files and has a backup.
 
     If there is good reason to think the files gone, also tell the add-on by a Node annotation.
@@ -84,7 +86,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
         return
     path, named = Path("/", source.path), f"{ref.name} -n {ref.namespace}"
     await threads.call(path, disks.remember, path)
-    if (state := await threads.call(path, _state, path)) == "filled":
+    if (state := await threads.call(path, _content_state, path)) == "filled":
         return
     restore = f"wherry volume restore {named}"
     if state == "half restored":
@@ -106,8 +108,8 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
     claim = msgspec.json.decode(raw, type=Meta).metadata
     allowed = backup.is_true(claim.annotations, backup.ALLOW_EMPTY)
-    only_dumps, others = backup.has_only_dumps(claim), backup.notes_of(claim).get(backup.SET)
-    disk = await threads.call(path, disks.absent, path)
+    only_dumps, others = backup.has_only_dumps(claim), backup.own_annotations(claim).get(backup.SET)
+    disk = await threads.call(path, disks.find_unmounted_disk, path)
     if (allowed or not disk) if only_dumps else (gone and not disk and not allowed):
         patch = {"metadata": {"annotations": {backup.MISSING + volume.metadata.name: ref.uid}}}
         await api.patch(NODE, node, orjson.dumps(patch))
@@ -133,7 +135,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
     )
 
 
-def _state(path: Path) -> Literal["missing", "empty", "half restored", "filled"]:
+def _content_state(path: Path) -> Literal["missing", "empty", "half restored", "filled"]:
     """Classify a volume's content; directories alone count as empty, as in a new file system."""
     if not path.is_dir():
         return "filled" if path.exists() else "missing"

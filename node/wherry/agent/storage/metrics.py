@@ -7,7 +7,7 @@ from typing import Final
 
 from prometheus_client import Counter, Histogram
 
-from wherry.agent.storage.interface import Request
+from wherry.agent.storage.interface import VolumeRequest
 from wherry.api.errors import WherryError
 
 _BY: Final = ("volume_plugin", "operation_name")
@@ -22,7 +22,7 @@ _ERRORS: Final = Counter("storage_operation_errors", "Operations on volumes that
 but its dashboard still reads it."""
 
 
-def plugin_name(directory: Path, request: Request | None) -> str:
+def plugin_name(directory: Path, request: VolumeRequest | None) -> str:
     """Return `kubernetes.io/nfs` or `kubernetes.io/csi:DRIVER` for the directory of a volume."""
     name = directory.parent.name.replace("~", "/")
     csi = request.source.csi if request is not None else None
@@ -30,7 +30,9 @@ def plugin_name(directory: Path, request: Request | None) -> str:
 
 
 @contextmanager
-def timed(operation: str, directory: Path, request: Request | None) -> Iterator[None]:
+def time_operation(
+    operation: str, directory: Path, request: VolumeRequest | None
+) -> Iterator[None]:
     """Record a volume operation's duration and outcome in the `storage_operation_*` metrics.
 
     `request` is None for a volume that an earlier agent set up.

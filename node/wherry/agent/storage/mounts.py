@@ -35,11 +35,11 @@ class Mounter(Protocol):
     A call that fails raises `MountError`.
     """
 
-    def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
+    def mount_tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
         """Mount a tmpfs on `path` unless one is there; size 0 is the kernel's default."""
         ...
 
-    def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
+    def mount_hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
         """Mount a hugetlbfs with pages of `page_bytes` on `path`, unless it is mounted."""
         ...
 
@@ -63,7 +63,7 @@ class Mounter(Protocol):
         """Unmount `path` if something is mounted there."""
         ...
 
-    def below(self, path: Path) -> list[Path]:
+    def mount_points_under(self, path: Path) -> list[Path]:
         """Return the mount points in a directory, outer ones first."""
         ...
 
@@ -75,37 +75,37 @@ class LinuxMounter:
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._noswap = True
 
-    def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
+    def mount_tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
         """Mount a tmpfs that is never swapped out, where the kernel has that option (Linux 6.4)."""
         options = (f"size={size_bytes}", *options) if size_bytes else options
         if self._noswap:
             with contextlib.suppress(MountError):
-                self._memory("tmpfs", path, ("noswap", *options))
+                self._mount_memory_fs("tmpfs", path, ("noswap", *options))
                 return
-        self._memory("tmpfs", path, options)
-        if self._noswap and _swaps():
+        self._mount_memory_fs("tmpfs", path, options)
+        if self._noswap and _has_swap():
             log.warning(
                 "Secrets can reach the disk: this machine has swap, and its kernel refuses the "
                 "tmpfs option noswap; turn swap off, encrypt it, or use Linux 6.4 or newer"
             )
         self._noswap = False
 
-    def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
+    def mount_hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
         """Mount a hugetlbfs with pages of `page_bytes` on `path`, unless it is mounted."""
-        self._memory("hugetlbfs", path, (f"pagesize={page_bytes}", *options))
+        self._mount_memory_fs("hugetlbfs", path, (f"pagesize={page_bytes}", *options))
 
-    def _memory(self, fs_type: str, path: Path, options: Sequence[str]) -> None:
+    def _mount_memory_fs(self, fs_type: str, path: Path, options: Sequence[str]) -> None:
         path.mkdir(parents=True, exist_ok=True)
         if path.is_mount():
             return
         name, data = fs_type.encode(), ",".join(options).encode()
         if self._libc.mount(name, bytes(path), name, _NOSUID | _NODEV, data):
-            raise _failure(f"mount of {fs_type} on {path}")
+            raise _mount_error(f"mount of {fs_type} on {path}")
 
     def bind(self, source: Path, path: Path) -> None:
         """Bind-mount `source` on `path`."""
         if self._libc.mount(bytes(source), bytes(path), None, _BIND, None):
-            raise _failure(f"bind mount on {path}")
+            raise _mount_error(f"bind mount on {path}")
 
     async def mount(self, source: str, path: Path, fs_type: str, options: Sequence[str]) -> None:
         """Run the command `mount`, which knows the options and the helper of each file system."""
@@ -150,29 +150,29 @@ class LinuxMounter:
         # As a slave first: else the mounts below a bind mount would vanish at its source too.
         while not self._libc.mount(None, bytes(path), None, _RECURSIVE | _SLAVE, None):
             if self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW):
-                raise _failure(f"umount of {path}")
+                raise _mount_error(f"umount of {path}")
         if ctypes.get_errno() not in (errno.EINVAL, errno.ENOENT):
             # A stale NFS handle fails every call but this one.
             self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW)
 
-    def below(self, path: Path) -> list[Path]:
+    def mount_points_under(self, path: Path) -> list[Path]:
         """Return the mount points at or below `path` from the mount table, outer ones first."""
         lines = Path("/proc/thread-self/mounts").read_bytes().split(b"\n")[:-1]
-        points = (Path(_unescaped(line.split(b" ")[1])) for line in lines)
+        points = (Path(_unescape_octal(line.split(b" ")[1])) for line in lines)
         real = path.resolve()
         return sorted(point for point in points if point.is_relative_to(real))
 
 
-def _swaps() -> bool:
+def _has_swap() -> bool:
     table = Path("/proc/swaps")
     return table.exists() and len(table.read_text().splitlines()) > 1
 
 
-def _unescaped(field: bytes) -> str:
+def _unescape_octal(field: bytes) -> str:
     return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda found: bytes([int(found[1], 8)]), field))
 
 
-def _failure(what: str) -> MountError:
+def _mount_error(what: str) -> MountError:
     return MountError(f"{what}: {os.strerror(ctypes.get_errno())}")
 
 

@@ -19,7 +19,7 @@ from wherry.agent.storage.drivers.local import LocalDriver
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories, Reclaimer
 from wherry.agent.storage.drivers.nfs import NFSDriver
 from wherry.agent.storage.drivers.projected import ProjectedDriver
-from wherry.agent.storage.expansion import Expansion
+from wherry.agent.storage.expansion import VolumeExpander
 from wherry.agent.storage.interface import VolumeDriver
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
@@ -88,7 +88,7 @@ class NodeStorage(PodPlugin):
         self._event = event
         directories = LocalPathDirectories(node, self.local_path_dir)
         self._reclaimer = Reclaimer(api, nodes, [node], directories, rng, threads)
-        self._expansion = expansion = Expansion(api, node, clock, self._pod_event)
+        self._expansion = expansion = VolumeExpander(api, node, clock, self._record_pod_event)
         self._csi = CSIVolumes(
             api,
             node,
@@ -98,7 +98,7 @@ class NodeStorage(PodPlugin):
             tokens,
             threads,
             expansion,
-            self._pod_event,
+            self._record_pod_event,
             reject,
         )
         self.plugin_handlers: dict[str, PluginHandler] = {"CSIPlugin": self._csi.plugins}
@@ -109,18 +109,18 @@ class NodeStorage(PodPlugin):
             "projected": ProjectedDriver(mounter, threads, in_memory=True),
             "empty_dir": EmptyDirDriver(mounter, threads, memory_bytes),
             "host_path": HostPathDriver(mounter, threads),
-            "local": LocalDriver(mounter, threads, directories, expansion, self._pod_event),
+            "local": LocalDriver(mounter, threads, directories, expansion, self._record_pod_event),
             "nfs": NFSDriver(mounter, threads),
             "csi": self._csi,
         }
         self.volumes = Volumes(root, self.kubelet_dir, mounter, api, drivers, threads)
 
-    def _pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
-        PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)
+    def _record_pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
+        PodEvents(pod_ref(pod), self._event).record_pod_event(type_, reason, message)
 
-    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+    async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Return the container's `volumeDevices` and the pod's PV group ids; None if neither."""
-        devices, groups = self.volumes.devices(pod, container), self.volumes.groups(pod)
+        devices, groups = self.volumes.devices(pod, container), self.volumes.supplemental_gids(pod)
         return ContainerEdits(devices=devices, groups=groups) if devices or groups else None
 
     async def release(self, pod: PodRef) -> None:
@@ -128,7 +128,7 @@ class NodeStorage(PodPlugin):
         try:
             await self.volumes.tear_down(pod.uid)
         except MountError as error:
-            PodEvents(pod, self._event).pod("Warning", "FailedUnMount", str(error))
+            PodEvents(pod, self._event).record_pod_event("Warning", "FailedUnMount", str(error))
             raise
 
     async def run(self) -> None:
@@ -137,4 +137,6 @@ class NodeStorage(PodPlugin):
         async with asyncio.TaskGroup() as tasks:
             for part in (self._reclaimer, self._csi, self._csi.plugins, self._expansion, watcher):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
-            tasks.create_task(keep_running(self._csi.plugins.follow_limits), name="volume limits")
+            tasks.create_task(
+                keep_running(self._csi.plugins.poll_volume_limits), name="volume limits"
+            )

@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import PurePosixPath
 from typing import Final
 
-from wherry.agent.spec.environment import NodeFacts, References, field_value, resource_value
+from wherry.agent.spec.environment import NodeFacts, ReferencedObjects, field_value, resource_value
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.spec.volume_views import (
     CertificateProjection,
@@ -46,7 +46,7 @@ class VolumeFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ReferencedNames:
     """The names of the ConfigMaps and Secrets that a pod refers to in its namespace."""
 
     config_maps: frozenset[str] = frozenset()
@@ -54,7 +54,7 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Credential:
+class CertificateKeyPair:
     """A private key and its certificate chain, PEM."""
 
     key: bytes
@@ -62,21 +62,21 @@ class Credential:
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class ProjectionSources:
     """The input from which volumes are rendered.
 
     `tokens` are by their projection. `certificates` has the credentials and trust bundles of one
     volume, by the index of their source.
     """
 
-    references: References
+    references: ReferencedObjects
     node: NodeFacts
     pod_ips: tuple[str, ...] = ()
     tokens: Mapping[TokenProjection, str] = field(default_factory=dict)
-    certificates: Mapping[int, Credential | bytes] = field(default_factory=dict)
+    certificates: Mapping[int, CertificateKeyPair | bytes] = field(default_factory=dict)
 
 
-def wanted_objects(pod: Pod) -> Wanted:
+def wanted_objects(pod: Pod) -> ReferencedNames:
     """Return every ConfigMap and Secret that the pod's volumes, environment and pulls name."""
     config_maps: set[str] = set()
     secrets = {ref.name for ref in pod.spec.image_pull_secrets}
@@ -96,7 +96,7 @@ def wanted_objects(pod: Pod) -> Wanted:
                 config_maps.add(source.config_map.name)
             if source.secret is not None:
                 secrets.add(source.secret.name)
-    return Wanted(frozenset(config_maps), frozenset(secrets))
+    return ReferencedNames(frozenset(config_maps), frozenset(secrets))
 
 
 def _collect_env(container: Container, config_maps: set[str], secrets: set[str]) -> None:
@@ -127,10 +127,10 @@ def wanted_tokens(pod: Pod) -> list[TokenProjection]:
     ]
 
 
-def check_size(pod: Pod, sources: Sources) -> None:
+def check_size(pod: Pod, sources: ProjectionSources) -> None:
     """Raise `MountError` if the pod's rendered volumes would exceed `MAX_BYTES`."""
     room = MAX_BYTES
-    for size in _sizes(pod, sources):
+    for size in _estimated_file_sizes(pod, sources):
         room -= size + _FILE_BYTES
         if room < 0:
             raise MountError(
@@ -139,12 +139,12 @@ def check_size(pod: Pod, sources: Sources) -> None:
             )
 
 
-def _sizes(pod: Pod, sources: Sources) -> Iterator[int]:
+def _estimated_file_sizes(pod: Pod, sources: ProjectionSources) -> Iterator[int]:
     """Yield about the size of each file of the rendered volumes, and of each object that is read."""
     references = sources.references
 
     @cache
-    def lengths(name: str, *, secret: bool) -> dict[str, int]:
+    def value_lengths(name: str, *, secret: bool) -> dict[str, int]:
         if secret:
             data = references.secrets[name].data if name in references.secrets else {}
         elif (found := references.config_maps.get(name)) is not None:
@@ -153,8 +153,8 @@ def _sizes(pod: Pod, sources: Sources) -> Iterator[int]:
             data = {}
         return {key: len(text) for key, text in data.items()}
 
-    def of_object(name: str, items: Sequence[KeyToPath], *, secret: bool) -> Iterator[int]:
-        known = lengths(name, secret=secret)
+    def object_file_sizes(name: str, items: Sequence[KeyToPath], *, secret: bool) -> Iterator[int]:
+        known = value_lengths(name, secret=secret)
         # With `items`, the whole object is still decoded for a moment.
         yield from [sum(known.values()) // 16] if items else known.values()
         yield from (known.get(item.key, 0) for item in items)
@@ -163,18 +163,22 @@ def _sizes(pod: Pod, sources: Sources) -> Iterator[int]:
     largest = sum(map(len, (*meta.annotations, *meta.annotations.values(), *meta.labels.values())))
     for volume in pod.spec.used_volumes:
         if volume.secret is not None:
-            yield from of_object(volume.secret.secret_name, volume.secret.items, secret=True)
+            yield from object_file_sizes(
+                volume.secret.secret_name, volume.secret.items, secret=True
+            )
         parts: list[Volume | Projection] = [volume, *_projections(volume)]
         for part in parts:
             if part.config_map is not None:
-                yield from of_object(part.config_map.name, part.config_map.items, secret=False)
+                yield from object_file_sizes(
+                    part.config_map.name, part.config_map.items, secret=False
+                )
             if isinstance(part, Projection) and part.secret is not None:
-                yield from of_object(part.secret.name, part.secret.items, secret=True)
+                yield from object_file_sizes(part.secret.name, part.secret.items, secret=True)
             if part.downward_api is not None:
                 yield from (largest for _ in part.downward_api.items)
 
 
-def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile] | None:
+def render_volume(volume: Volume, pod: Pod, sources: ProjectionSources) -> list[VolumeFile] | None:
     """Return the files of a volume; None for a type of volume that has no rendered files.
 
     Raises:
@@ -182,47 +186,53 @@ def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile
     """
     if volume.config_map is not None:
         of = volume.config_map
-        data = _config_map(of.name, sources.references, optional=of.optional)
-        return _files(data, of.items, of.default_mode, _NO_CONFIG_KEY, optional=of.optional)
+        data = _config_map_data(of.name, sources.references, optional=of.optional)
+        return _files_from_items(
+            data, of.items, of.default_mode, _NO_CONFIG_KEY, optional=of.optional
+        )
     if volume.secret is not None:
         secret = volume.secret
-        data = _secret(secret.secret_name, sources.references, optional=secret.optional)
-        return _files(
+        data = _secret_data(secret.secret_name, sources.references, optional=secret.optional)
+        return _files_from_items(
             data, secret.items, secret.default_mode, _NO_SECRET_KEY, optional=secret.optional
         )
     if volume.downward_api is not None:
         down = volume.downward_api
-        return _downward(down, down.default_mode, pod, sources)
+        return _downward_api_files(down, down.default_mode, pod, sources)
     if volume.projected is not None:
         mode = volume.projected.default_mode
-        files = [_projected(s, mode, pod, sources) for s in volume.projected.sources]
+        files = [_render_projection(s, mode, pod, sources) for s in volume.projected.sources]
         for index, content in sources.certificates.items():
             named = _certificate_files(volume.projected.sources[index], content)
-            files.append([_private(path, data, mode, pod) for path, data in named if path])
+            files.append([_credential_file(path, data, mode, pod) for path, data in named if path])
         return [file for group in files for file in group]
     return None
 
 
-def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> list[VolumeFile]:
+def _render_projection(
+    source: Projection, mode: int, pod: Pod, sources: ProjectionSources
+) -> list[VolumeFile]:
     if source.config_map is not None:
         of = source.config_map
-        data = _config_map(of.name, sources.references, optional=of.optional)
-        return _files(data, of.items, mode, _NO_CONFIG_KEY, optional=of.optional)
+        data = _config_map_data(of.name, sources.references, optional=of.optional)
+        return _files_from_items(data, of.items, mode, _NO_CONFIG_KEY, optional=of.optional)
     if source.secret is not None:
         secret = source.secret
-        data = _secret(secret.name, sources.references, optional=secret.optional)
-        return _files(data, secret.items, mode, _NO_SECRET_KEY, optional=secret.optional)
+        data = _secret_data(secret.name, sources.references, optional=secret.optional)
+        return _files_from_items(data, secret.items, mode, _NO_SECRET_KEY, optional=secret.optional)
     if source.downward_api is not None:
-        return _downward(source.downward_api, mode, pod, sources)
+        return _downward_api_files(source.downward_api, mode, pod, sources)
     if source.service_account_token is not None:
         token = source.service_account_token
         if token not in sources.tokens:
             return []  # a later refresh adds the token: see `pod/host.py`
-        return [_private(token.path, sources.tokens[token].encode(), mode, pod)]
+        return [_credential_file(token.path, sources.tokens[token].encode(), mode, pod)]
     return []
 
 
-def _certificate_files(source: Projection, content: Credential | bytes) -> list[tuple[str, bytes]]:
+def _certificate_files(
+    source: Projection, content: CertificateKeyPair | bytes
+) -> list[tuple[str, bytes]]:
     if isinstance(content, bytes):
         return [(source.cluster_trust_bundle.path, content)] if source.cluster_trust_bundle else []
     wanted = source.pod_certificate or CertificateProjection()
@@ -233,15 +243,15 @@ def _certificate_files(source: Projection, content: Credential | bytes) -> list[
     ]
 
 
-def _private(path: str, data: bytes, mode: int, pod: Pod) -> VolumeFile:
+def _credential_file(path: str, data: bytes, mode: int, pod: Pod) -> VolumeFile:
     """Return a token or key file, with mode 0600 if the pod has one `runAsUser` or `fsGroup`."""
-    owner = _only_user(pod)
+    owner = _common_run_as_user(pod)
     if owner is not None or pod.spec.security_context.fs_group is not None:
         mode = 0o600
-    return VolumeFile(_safe(path), data, mode, owner)
+    return VolumeFile(_validate_path(path), data, mode, owner)
 
 
-def _only_user(pod: Pod) -> int | None:
+def _common_run_as_user(pod: Pod) -> int | None:
     """Return the `runAsUser` that all containers share, if there is one."""
     spec = pod.spec
     containers = (*spec.init_containers, *spec.containers, *spec.ephemeral_containers)
@@ -250,7 +260,9 @@ def _only_user(pod: Pod) -> int | None:
     return users.pop() if len(users) == 1 else None
 
 
-def _config_map(name: str, references: References, *, optional: bool) -> dict[str, bytes]:
+def _config_map_data(
+    name: str, references: ReferencedObjects, *, optional: bool
+) -> dict[str, bytes]:
     found = references.config_maps.get(name)
     if found is None:
         if optional:
@@ -262,7 +274,7 @@ def _config_map(name: str, references: References, *, optional: bool) -> dict[st
     }
 
 
-def _secret(name: str, references: References, *, optional: bool) -> dict[str, bytes]:
+def _secret_data(name: str, references: ReferencedObjects, *, optional: bool) -> dict[str, bytes]:
     found = references.secrets.get(name)
     if found is None:
         if optional:
@@ -271,23 +283,25 @@ def _secret(name: str, references: References, *, optional: bool) -> dict[str, b
     return {key: base64.b64decode(text) for key, text in found.data.items()}
 
 
-def _files(
+def _files_from_items(
     data: Mapping[str, bytes], items: Iterable[KeyToPath], mode: int, no_key: str, *, optional: bool
 ) -> list[VolumeFile]:
     chosen = list(items)
     if not chosen:
-        return [VolumeFile(_safe(key), value, mode) for key, value in sorted(data.items())]
+        return [VolumeFile(_validate_path(key), value, mode) for key, value in sorted(data.items())]
     files = []
     for item in chosen:
         if item.key in data:
             own = mode if item.mode is None else item.mode
-            files.append(VolumeFile(_safe(item.path), data[item.key], own))
+            files.append(VolumeFile(_validate_path(item.path), data[item.key], own))
         elif not optional:
             raise MountError(f"{no_key}: {item.key}")
     return files
 
 
-def _downward(of: DownwardSource, mode: int, pod: Pod, sources: Sources) -> list[VolumeFile]:
+def _downward_api_files(
+    of: DownwardSource, mode: int, pod: Pod, sources: ProjectionSources
+) -> list[VolumeFile]:
     files = []
     for item in of.items:
         text = ""
@@ -300,11 +314,11 @@ def _downward(of: DownwardSource, mode: int, pod: Pod, sources: Sources) -> list
                 raise MountError(f"container {ref.container_name} not found")
             text = resource_value(container, ref.resource, str(ref.divisor), sources.node, pod)
         own = mode if item.mode is None else item.mode
-        files.append(VolumeFile(_safe(item.path), text.encode(), own))
+        files.append(VolumeFile(_validate_path(item.path), text.encode(), own))
     return files
 
 
-def _safe(path: str) -> str:
+def _validate_path(path: str) -> str:
     parts = PurePosixPath(path).parts
     if not parts or path.startswith("/") or ".." in parts or parts[0].startswith(".."):
         raise MountError(f"invalid path: {path}")

@@ -14,7 +14,7 @@ from wherry.agent.spec.views import Container, Pod, VolumeMount
 _RECURSIVE: Final = "wherry.io/recursive-read-only"
 
 
-async def for_runtime(
+async def resolve_runtime_mounts(
     pod: Pod,
     container: Container,
     mounts: Sequence[Mount],
@@ -29,7 +29,7 @@ async def for_runtime(
         ImageError: the image of a volume cannot be pulled.
     """
     images = {volume.name: volume.image for volume in pod.spec.volumes}
-    recursive = features.of(handler).recursive_readonly_mounts
+    recursive = features.for_handler(handler).recursive_readonly_mounts
     result = {mount.container_path: mount for mount in mounts}
     for asked in container.volume_mounts:
         if (mount := result.get(asked.path)) is None:
@@ -57,11 +57,13 @@ async def for_runtime(
                 f'failed to resolve recursive read-only mode: volume "{asked.name}" requested '
                 "recursive read-only mode, but it is not supported by the runtime"
             )
-        result[asked.path] = replace(mount, recursive_readonly=recursive and _recursive(asked))
+        result[asked.path] = replace(
+            mount, recursive_readonly=recursive and _wants_recursive_read_only(asked)
+        )
     return tuple(result.values())
 
 
-def _recursive(mount: VolumeMount) -> bool:
+def _wants_recursive_read_only(mount: VolumeMount) -> bool:
     return mount.recursive_read_only in ("Enabled", "IfPossible")
 
 
@@ -80,7 +82,7 @@ def mount_statuses(container: Container, record: ContainerRecord | None) -> dict
     enabled = record is not None and _RECURSIVE in record.annotations
     statuses = []
     for mount in container.volume_mounts:
-        mode = "Enabled" if enabled and _recursive(mount) else "Disabled"
+        mode = "Enabled" if enabled and _wants_recursive_read_only(mount) else "Disabled"
         more = {"readOnly": True, "recursiveReadOnly": mode} if mount.read_only else {}
         statuses.append({"name": mount.name, "mountPath": mount.mount_path, **more})
     return {"volumeMounts": statuses}

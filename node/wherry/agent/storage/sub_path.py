@@ -10,10 +10,10 @@ import os
 import stat
 from pathlib import Path
 
-from wherry.agent.storage.drivers.built_in import discard
+from wherry.agent.storage.drivers.built_in import unmount_and_remove
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.tree import path_of, pinned
+from wherry.agent.storage.tree import open_path_fd, proc_fd_path
 
 
 def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -> None:
@@ -29,22 +29,22 @@ def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -
     if not root.exists():
         root.mkdir(parents=True)  # a hostPath without a type, which the runtime would make too
     with contextlib.ExitStack() as held:
-        fd = held.enter_context(pinned(root))
+        fd = held.enter_context(open_path_fd(root))
         mode = stat.S_IMODE(os.fstat(fd).st_mode)
         for name in resolved.relative_to(root).parts:
             made = _make_directory(name, fd)
-            fd = held.enter_context(pinned(name, fd))
+            fd = held.enter_context(open_path_fd(name, fd))
             if stat.S_ISLNK(os.fstat(fd).st_mode):
                 raise MountError("it has a symbolic link that cannot be resolved")
-            if made and path_of(fd).is_dir():
-                path_of(fd).chmod(mode)
-        discard(target, mounter)  # the mount of the container's last run
+            if made and proc_fd_path(fd).is_dir():
+                proc_fd_path(fd).chmod(mode)
+        unmount_and_remove(target, mounter)  # the mount of the container's last run
         target.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
-        if path_of(fd).is_dir():
+        if proc_fd_path(fd).is_dir():
             target.mkdir()
         else:
             target.touch()
-        mounter.bind(path_of(fd), target)
+        mounter.bind(proc_fd_path(fd), target)
 
 
 def _make_directory(name: str, parent: int) -> bool:

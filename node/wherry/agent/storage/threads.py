@@ -32,7 +32,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class _Thread(threading.Thread, Executor):
+class _SingleCallThread(threading.Thread, Executor):
     """An executor that runs a single call in a thread of its own."""
 
     steps = 0
@@ -56,13 +56,13 @@ class _Thread(threading.Thread, Executor):
 
 def report_progress() -> None:
     """Signal from a volume's thread that it is making progress, so that callers keep waiting."""
-    if isinstance(thread := threading.current_thread(), _Thread):
+    if isinstance(thread := threading.current_thread(), _SingleCallThread):
         thread.steps += 1
 
 
 @dataclass(slots=True)
-class _Call:
-    thread: _Thread
+class _RunningCall:
+    thread: _SingleCallThread
     result: asyncio.Future[Any]
     progressed_at: float
     steps: int = 0
@@ -73,7 +73,7 @@ class VolumeThreads:
 
     def __init__(self, blocked_s: float = BLOCKED_S) -> None:
         self._blocked_s = blocked_s
-        self._calls: dict[Path, _Call] = {}
+        self._calls: dict[Path, _RunningCall] = {}
 
     async def call(
         self, volume: Path, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs
@@ -87,19 +87,22 @@ class VolumeThreads:
         """
         while (earlier := self._calls.get(volume)) is not None and not earlier.result.done():
             await self._wait(volume, earlier)
-        loop, thread = asyncio.get_running_loop(), _Thread(name=f"volume {volume}", daemon=True)
+        loop, thread = (
+            asyncio.get_running_loop(),
+            _SingleCallThread(name=f"volume {volume}", daemon=True),
+        )
         result = loop.run_in_executor(thread, partial(function, *args, **kwargs))
-        call = self._calls[volume] = _Call(thread, result, loop.time())
-        result.add_done_callback(lambda _: self._ended(volume, call))
+        call = self._calls[volume] = _RunningCall(thread, result, loop.time())
+        result.add_done_callback(lambda _: self._on_call_done(volume, call))
         await self._wait(volume, call)
         return result.result()
 
-    def _ended(self, volume: Path, call: _Call) -> None:
+    def _on_call_done(self, volume: Path, call: _RunningCall) -> None:
         call.result.exception()  # asyncio would log the error of a call whose caller has left
         if self._calls.get(volume) is call:
             del self._calls[volume]
 
-    async def _wait(self, volume: Path, call: _Call) -> None:
+    async def _wait(self, volume: Path, call: _RunningCall) -> None:
         while not call.result.done():
             now = asyncio.get_running_loop().time()
             if call.steps != call.thread.steps:
@@ -113,7 +116,7 @@ class VolumeThreads:
             await asyncio.wait({call.result}, timeout=left_s)
 
 
-class Locks:
+class NamedLocks:
     """A lock for each volume or file, which the workers of several pods may want at the same time.
 
     A lock exists while a task holds it or waits for it.
@@ -122,6 +125,6 @@ class Locks:
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    def of(self, name: str) -> asyncio.Lock:
+    def lock_for(self, name: str) -> asyncio.Lock:
         """Return the lock of that name."""
         return self._locks.setdefault(name, asyncio.Lock())

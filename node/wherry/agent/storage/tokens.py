@@ -22,7 +22,7 @@ MAX_AGE_S: Final = 86_400.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Token:
+class _CachedToken:
     status: dict[str, str]
     asked_at: tuple[float, float]
     renew_after_s: float
@@ -34,13 +34,13 @@ class TokenSource:
     def __init__(self, api: Api, clock: Clock) -> None:
         self._api = api
         self._clock = clock
-        self._tokens: dict[tuple[str, str, int], _Token] = {}
+        self._tokens: dict[tuple[str, str, int], _CachedToken] = {}
 
     async def token(self, pod: Pod, wanted: TokenProjection) -> str:
         """Return a ServiceAccount token bound to `pod`, cached until 80 % of its life is over."""
-        return (await self.status(pod, wanted))["token"]
+        return (await self.token_request_status(pod, wanted))["token"]
 
-    async def status(self, pod: Pod, wanted: TokenProjection) -> dict[str, str]:
+    async def token_request_status(self, pod: Pod, wanted: TokenProjection) -> dict[str, str]:
         """Return the status of a TokenRequest: `token` and `expirationTimestamp`.
 
         Raises:
@@ -81,7 +81,7 @@ class TokenSource:
         status = orjson.loads(raw)["status"]
         expires_at = parse_time(status["expirationTimestamp"])
         life_s = min(expires_at - now[0], wanted.expiration_seconds)
-        fresh = _Token(status, now, min(life_s * RENEW_AT, MAX_AGE_S))
+        fresh = _CachedToken(status, now, min(life_s * RENEW_AT, MAX_AGE_S))
         self._tokens[key] = fresh
         return fresh.status
 

@@ -29,7 +29,7 @@ _GROUP_DIRECTORY: Final = 0o2770
 
 
 @contextlib.contextmanager
-def pinned(name: str | Path, parent: int | None = None) -> Iterator[int]:
+def open_path_fd(name: str | Path, parent: int | None = None) -> Iterator[int]:
     """Yield an `O_PATH` descriptor of a file of any type, without following a final symlink."""
     fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)
     try:
@@ -38,7 +38,7 @@ def pinned(name: str | Path, parent: int | None = None) -> Iterator[int]:
         os.close(fd)
 
 
-def path_of(fd: int) -> Path:
+def proc_fd_path(fd: int) -> Path:
     """Return the /proc/self/fd path of `fd`, which stays valid when the file is renamed."""
     return Path(f"/proc/self/fd/{fd}")
 
@@ -50,26 +50,26 @@ def _mount_id(fd: int) -> bytes:
 def is_mount(path: Path) -> bool:
     """Tell whether something is mounted on `path`; `Path.is_mount` misses bind mounts."""
     try:
-        with pinned(f"{path.parent}/") as parent, pinned(path.name, parent) as fd:
+        with open_path_fd(f"{path.parent}/") as parent, open_path_fd(path.name, parent) as fd:
             return _mount_id(fd) != _mount_id(parent)
     except FileNotFoundError:
         return False
 
 
-class _Entry(NamedTuple):
+class _TreeEntry(NamedTuple):
     parent: int
     name: str
     status: os.stat_result
 
 
 @dataclass(slots=True)
-class _Level:
+class _WalkFrame:
     name: str
     status: os.stat_result
     unvisited: list[str]
 
 
-def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
+def _walk(directory: Path, only: str = "") -> Iterator[_TreeEntry]:
     """Yield the entries of `directory` at any depth, children before their parent.
 
     With `only`, just the subtree of that name is walked.
@@ -77,15 +77,15 @@ def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         mount = _mount_id(fd)
-        levels = [_Level("", os.fstat(fd), [only] if only else os.listdir(fd))]
+        levels = [_WalkFrame("", os.fstat(fd), [only] if only else os.listdir(fd))]
         while levels[-1].unvisited or len(levels) > 1:
             report_progress()
             if not levels[-1].unvisited:
                 done = levels.pop()
-                fd = _step(fd, os.open("..", _DIRECTORY, dir_fd=fd))
+                fd = _replace_fd(fd, os.open("..", _DIRECTORY, dir_fd=fd))
                 if not os.path.samestat(os.fstat(fd), levels[-1].status):
                     raise OSError(errno.EAGAIN, "a directory in it was moved", str(directory))
-                yield _Entry(fd, done.name, done.status)
+                yield _TreeEntry(fd, done.name, done.status)
                 continue
             name = levels[-1].unvisited.pop()
             try:
@@ -94,17 +94,17 @@ def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
             except (FileNotFoundError, NotADirectoryError):
                 continue
             if child is None:
-                yield _Entry(fd, name, status)
+                yield _TreeEntry(fd, name, status)
             elif _mount_id(child) != mount:
                 os.close(child)
             else:
-                fd = _step(fd, child)
-                levels.append(_Level(name, os.fstat(fd), os.listdir(fd)))
+                fd = _replace_fd(fd, child)
+                levels.append(_WalkFrame(name, os.fstat(fd), os.listdir(fd)))
     finally:
         os.close(fd)
 
 
-def _step(old: int, new: int) -> int:
+def _replace_fd(old: int, new: int) -> int:
     os.close(old)
     return new
 
@@ -127,7 +127,7 @@ def remove_tree(path: Path) -> None:
         raise OSError(errno.EBUSY, os.strerror(errno.EBUSY), str(path))
 
 
-def make_open_directory(path: Path, group: int | None = None, *, durable: bool = False) -> None:
+def make_world_writable_dir(path: Path, group: int | None = None, *, durable: bool = False) -> None:
     """Atomically create a directory with mode 0777, or 2777 if it is to belong to `group`.
 
     An existing directory is left as it is. With `durable`, the parent is synced to disk.
@@ -144,7 +144,7 @@ def make_open_directory(path: Path, group: int | None = None, *, durable: bool =
         sync_directory(path.parent)
 
 
-def measure(path: Path) -> tuple[int, int]:
+def measure_tree(path: Path) -> tuple[int, int]:
     """Return (bytes, inodes) below `path`, as `du -x` counts; after an error, the sum so far."""
     used_bytes = inodes = 0
     linked: set[int] = set()
@@ -177,11 +177,11 @@ def directory_usage(path: Path) -> VolumeUsage:
 
     Capacity and free space are those of the file system.
     """
-    used, inodes = measure(path)
+    used, inodes = measure_tree(path)
     return replace(file_system_usage(path), used_bytes=used, inodes_used=inodes, ephemeral=True)
 
 
-def give_to_group(path: Path, group: int, policy: str) -> None:
+def apply_fs_group(path: Path, group: int, policy: str) -> None:
     """Apply `fsGroup`: the group owns all files, and may read and write them.
 
     The top directory comes last, so that the policy OnRootMismatch repeats an interrupted walk.
@@ -194,13 +194,13 @@ def give_to_group(path: Path, group: int, policy: str) -> None:
         return
     refusal = None
     for entry in _walk(path):
-        with contextlib.suppress(FileNotFoundError), pinned(entry.name, entry.parent) as fd:
-            refusal = _give(path_of(fd), os.fstat(fd), group) or refusal
-    if refusal := _give(path, top, group) or refusal:
+        with contextlib.suppress(FileNotFoundError), open_path_fd(entry.name, entry.parent) as fd:
+            refusal = _grant_group_access(proc_fd_path(fd), os.fstat(fd), group) or refusal
+    if refusal := _grant_group_access(path, top, group) or refusal:
         log.warning("fsGroup %d is not applied to all of %s: %s", group, path, refusal)
 
 
-def _give(path: Path, status: os.stat_result, group: int) -> str | None:
+def _grant_group_access(path: Path, status: os.stat_result, group: int) -> str | None:
     """Give one file to `group` with read and write access; return the error text or None."""
     if stat.S_ISLNK(status.st_mode):
         return None

@@ -21,17 +21,23 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.runtime.config import Device, Mount
-from wherry.agent.spec.environment import ContainerConfigError, expand, names_in
+from wherry.agent.spec.environment import ContainerConfigError, expand, referenced_variables
 from wherry.agent.spec.views import Container, Pod, VolumeMount
 from wherry.agent.spec.volume_views import Volume
 from wherry.agent.storage import kubelet_paths
 from wherry.agent.storage.claims import bound_volume
-from wherry.agent.storage.drivers.built_in import discard
-from wherry.agent.storage.drivers.projected import make_mount_point, written
+from wherry.agent.storage.drivers.built_in import unmount_and_remove
+from wherry.agent.storage.drivers.projected import has_files, make_mount_point
 from wherry.agent.storage.env_file import read_env_file
-from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeDriver, VolumeUsage
-from wherry.agent.storage.lost import Disks, refuse_lost
-from wherry.agent.storage.metrics import plugin_name, timed
+from wherry.agent.storage.interface import (
+    STATE,
+    MountedVolume,
+    VolumeDriver,
+    VolumeRequest,
+    VolumeUsage,
+)
+from wherry.agent.storage.lost import KnownMountPoints, refuse_lost_volume
+from wherry.agent.storage.metrics import plugin_name, time_operation
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, VolumeFile
 from wherry.agent.storage.sub_path import bind_sub_path
@@ -59,10 +65,10 @@ _SUB_PATHS: Final = "volume-subpaths"
 
 
 @dataclass(frozen=True, slots=True)
-class _Ready:
+class _ReadyVolume:
     driver: VolumeDriver
-    request: Request
-    mounted: Mounted
+    request: VolumeRequest
+    mounted: MountedVolume
 
     @property
     def read_only(self) -> bool:
@@ -91,10 +97,10 @@ class Volumes:
         self._mounter = mounter
         self._api = api
         self._threads = threads
-        self._disks = Disks(root / "volume-disks")
+        self._disks = KnownMountPoints(root / "volume-disks")
         self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
-        self._ready: dict[str, dict[str, _Ready]] = {}
-        self._asked: dict[str, dict[str, Request]] = {}
+        self._ready: dict[str, dict[str, _ReadyVolume]] = {}
+        self._asked: dict[str, dict[str, VolumeRequest]] = {}
         """The volumes that were asked for, by pod uid and volume name, including those that
         could not be set up."""
 
@@ -102,7 +108,7 @@ class Volumes:
         """Return `<root>/pods/<uid>`."""
         return self._root / "pods" / uid
 
-    def pods(self) -> list[str]:
+    def pod_uids(self) -> list[str]:
         """Return the uids of the pods that have a directory in `<root>/pods`."""
         base = self._root / "pods"
         return sorted(p.name for p in base.iterdir()) if base.is_dir() else []
@@ -113,10 +119,10 @@ class Volumes:
                 return self.pod_dir(pod.metadata.uid) / "volumes" / plugin / name
         return None
 
-    def written(self, pod: Pod, volume: Volume) -> bool:
+    def has_projected_files(self, pod: Pod, volume: Volume) -> bool:
         """Tell whether a configMap, secret, downwardAPI or projected volume has its files."""
         directory = self._directory(pod, volume, volume.name)
-        return directory is not None and volume.nfs is None and written(directory)
+        return directory is not None and volume.nfs is None and has_files(directory)
 
     async def set_up(self, pod: Pod, volume: Volume, files: Sequence[VolumeFile] | None) -> None:
         """Make one volume, once; with `files`, bring its content up to date.
@@ -128,22 +134,22 @@ class Volumes:
         if volume.image is not None or (files is None and volume.name in ready):
             return
         try:
-            request = await self._request(pod, volume)
-            await refuse_lost(self._api, self._threads, self._disks, request)
+            request = await self._build_request(pod, volume)
+            await refuse_lost_volume(self._api, self._threads, self._disks, request)
             self._reserve(request)
             driver = self._drivers[request.directory.parent.name]
             self._asked.setdefault(pod.metadata.uid, {})[volume.name] = request
-            with timed(
-                "map_volume" if request.block else "volume_mount", request.directory, request
+            with time_operation(
+                "map_volume" if request.is_block else "volume_mount", request.directory, request
             ):
                 mounted = await driver.set_up(replace(request, files=files))
         except (WherryError, OSError) as error:
-            raise MountError(_told(error)) from error
-        ready[volume.name] = _Ready(driver, request, mounted)
-        if request.directory.parent.name in kubelet_paths.SHOWN and not request.block:
-            await self._show(request, mounted.path)
+            raise MountError(_format_error(error)) from error
+        ready[volume.name] = _ReadyVolume(driver, request, mounted)
+        if request.directory.parent.name in kubelet_paths.SHOWN and not request.is_block:
+            await self._bind_at_kubelet_path(request, mounted.path)
 
-    def _reserve(self, request: Request) -> None:
+    def _reserve(self, request: VolumeRequest) -> None:
         """Reserve a ReadWriteOncePod volume for the pod; raise `MountError` if another has it.
 
         The reservation lasts until the pod's containers have ended and the volume is unmounted.
@@ -158,22 +164,26 @@ class Volumes:
         mark = Path(STATE) / f"{volume.metadata.uid}.exclusive"
         own = self.pod_dir(request.pod.metadata.uid)
         signs = (mark, request.directory.relative_to(own))
-        users = {uid for uid in self.pods() if any((self.pod_dir(uid) / s).exists() for s in signs)}
+        users = {
+            uid for uid in self.pod_uids() if any((self.pod_dir(uid) / s).exists() for s in signs)
+        }
         if users and request.pod.metadata.uid not in users:
             raise MountError(
                 "volume uses the ReadWriteOncePod access mode and is already in use by another pod"
             )
         (own / mark).touch()
 
-    async def _show(self, request: Request, path: Path) -> None:
+    async def _bind_at_kubelet_path(self, request: VolumeRequest, path: Path) -> None:
         """Bind-mount the volume below `--kubelet-dir` for backup agents; only log a failure."""
         target = self._kubelet_dir / request.directory.relative_to(self._root)
         try:
-            await self._threads.call(path, kubelet_paths.show, path, target, self._mounter)
+            await self._threads.call(
+                path, kubelet_paths.bind_at_kubelet_path, path, target, self._mounter
+            )
         except (MountError, OSError) as error:
-            log.warning("backup agents will not find %s: %s", target, _told(error))
+            log.warning("backup agents will not find %s: %s", target, _format_error(error))
 
-    async def _request(self, pod: Pod, volume: Volume) -> Request:
+    async def _build_request(self, pod: Pod, volume: Volume) -> VolumeRequest:
         bound, directory = None, self._directory(pod, volume, volume.name)
         if volume.claim_name(pod.metadata.name):
             bound = await bound_volume(
@@ -185,13 +195,13 @@ class Volumes:
                 f'volume "{volume.name}" has no source that this node knows: '
                 "storage other than hostPath, local and nfs needs its CSI driver"
             )
-        return Request(pod, volume, directory, persistent=bound)
+        return VolumeRequest(pod, volume, directory, persistent=bound)
 
-    def _get(self, pod: Pod, name: str, *, block: bool = False) -> _Ready:
+    def _get_ready_volume(self, pod: Pod, name: str, *, block: bool = False) -> _ReadyVolume:
         ready = self._ready.get(pod.metadata.uid, {}).get(name)
         if ready is None:
             raise ContainerConfigError(f'cannot find volume "{name}" to mount into container')
-        if ready.request.block != block:
+        if ready.request.is_block != block:
             mode, field = ("Filesystem", "volumeDevices") if block else ("Block", "volumeMounts")
             raise ContainerConfigError(
                 f"volume {name} has volumeMode {mode}, but is specified in {field}"
@@ -200,7 +210,7 @@ class Volumes:
 
     async def env_file(self, pod: Pod, volume: str, path: str) -> dict[str, str]:
         """Return the variables of the env file `path` (`fileKeyRef`) in the pod's `volume`."""
-        top = self._get(pod, volume).mounted.path
+        top = self._get_ready_volume(pod, volume).mounted.path
         return await self._threads.call(top, read_env_file, top, path)
 
     def devices(self, pod: Pod, container: Container) -> tuple[Device, ...]:
@@ -214,13 +224,15 @@ class Volumes:
                 raise ContainerConfigError(
                     f"error DevicePath `{device.device_path}` must be an absolute path"
                 )
-        found = ((d, self._get(pod, d.name, block=True)) for d in container.volume_devices)
+        found = (
+            (d, self._get_ready_volume(pod, d.name, block=True)) for d in container.volume_devices
+        )
         return tuple(
             Device(device.device_path, str(ready.mounted.path), "r" if ready.read_only else "mrw")
             for device, ready in found
         )
 
-    def groups(self, pod: Pod) -> tuple[int, ...]:
+    def supplemental_gids(self, pod: Pod) -> tuple[int, ...]:
         """Return the group ids in the `pv.beta.kubernetes.io/gid` annotations of the pod's PVs.
 
         Raises:
@@ -247,12 +259,12 @@ class Volumes:
             MountError: a volume does not answer.
         """
         count = len(container.volume_mounts)
-        result = [await self._mount(pod, container, n, env) for n in range(count)]
+        result = [await self._build_mount(pod, container, n, env) for n in range(count)]
         taken = {m.container_path for m in result}
-        result += await asyncio.to_thread(self._own_mounts, pod, container, attempt, taken)
+        result += await asyncio.to_thread(self._agent_file_mounts, pod, container, attempt, taken)
         volumes = {volume.name: volume for volume in pod.spec.volumes}
-        for outer, inner, relative in _nested(result):
-            if outer < count and _rendered(volumes[container.volume_mounts[outer].name]):
+        for outer, inner, relative in _nested_mounts(result):
+            if outer < count and _is_projected_type(volumes[container.volume_mounts[outer].name]):
                 await self._make_mount_point(Path(result[outer].host_path), relative, result[inner])
         return tuple(result)
 
@@ -267,7 +279,7 @@ class Volumes:
                 f"cannot mount {inner.container_path} inside another volume: {error.strerror}"
             ) from error
 
-    def _own_mounts(
+    def _agent_file_mounts(
         self, pod: Pod, container: Container, attempt: int, taken: set[str]
     ) -> list[Mount]:
         """Return the mounts of /etc/hosts and the termination message file, unless `taken`."""
@@ -275,7 +287,7 @@ class Volumes:
         hosts = self.pod_dir(pod.metadata.uid) / "etc-hosts"
         if "/etc/hosts" not in taken and hosts.exists():
             result.append(Mount("/etc/hosts", str(hosts), selinux_relabel=True))
-        message = self.message_file(pod.metadata.uid, container.name, attempt)
+        message = self.termination_message_path(pod.metadata.uid, container.name, attempt)
         if (inside := container.termination_message_path) not in taken:
             message.parent.mkdir(parents=True, exist_ok=True)
             message.touch()
@@ -283,12 +295,14 @@ class Volumes:
             result.append(Mount(inside, str(message), selinux_relabel=True))
         return result
 
-    async def _mount(self, pod: Pod, container: Container, n: int, env: Mapping[str, str]) -> Mount:
+    async def _build_mount(
+        self, pod: Pod, container: Container, n: int, env: Mapping[str, str]
+    ) -> Mount:
         mount = container.volume_mounts[n]
         sub_path = _sub_path(mount, env)
         if any(v.name == mount.name and v.image is not None for v in pod.spec.volumes):
             return Mount(mount.path, "", readonly=True, image_sub_path=sub_path)
-        ready = self._get(pod, mount.name)
+        ready = self._get_ready_volume(pod, mount.name)
         path = top = ready.mounted.path
         if sub_path:
             path = (
@@ -299,9 +313,9 @@ class Volumes:
             except (MountError, OSError, ValueError, RecursionError) as error:  # a chain of links
                 raise ContainerConfigError(
                     f'failed to prepare subPath for volumeMount "{mount.name}" '
-                    f'of container "{container.name}": {_told(error)}'
+                    f'of container "{container.name}": {_format_error(error)}'
                 ) from error
-        elif ready.request.shared:
+        elif ready.request.is_outside_agent_dir:
             # The runtime would block on a dead share, in one of the few slots that all pods start in.
             await self._threads.call(top, os.path.exists, top)
         return Mount(
@@ -312,11 +326,11 @@ class Volumes:
             selinux_relabel=ready.mounted.relabel,
         )
 
-    def message_file(self, uid: str, container: str, attempt: int) -> Path:
+    def termination_message_path(self, uid: str, container: str, attempt: int) -> Path:
         """Return the node's path of the termination message file of one run of a container."""
         return self.pod_dir(uid) / "containers" / container / str(attempt)
 
-    def own_files(self, uid: str) -> Iterator[Path]:
+    def writable_agent_files(self, uid: str) -> Iterator[Path]:
         """Yield the files outside volumes that the pod's containers can write."""
         yield self.pod_dir(uid) / "etc-hosts"
         yield from self.pod_dir(uid).glob("containers/*/*")
@@ -356,7 +370,7 @@ class Volumes:
             and (claimed.spec.local or claimed.spec.host_path)
         }
 
-    def counts(self, pods: Iterable[Pod]) -> Counter[tuple[str, str]]:
+    def count_by_plugin(self, pods: Iterable[Pod]) -> Counter[tuple[str, str]]:
         """Count by plugin the volumes that `pods` need, and those that are set up.
 
         The states are the kubelet's `desired_state_of_world` and `actual_state_of_world`.
@@ -389,12 +403,12 @@ class Volumes:
         found = await self._threads.call(base, self._begin_tear_down, base)
         for directory in sorted({*found, *asked}):  # a driver need not have made its directory
             request = asked.get(directory)
-            operation = "unmap_volume" if request and request.block else "volume_unmount"
+            operation = "unmap_volume" if request and request.is_block else "volume_unmount"
             try:
-                with timed(operation, directory, request):
+                with time_operation(operation, directory, request):
                     await self._drivers[directory.parent.name].tear_down(directory)
             except (WherryError, OSError) as error:
-                failures.append(f'"{directory.name}" : {_told(error)}')
+                failures.append(f'"{directory.name}" : {_format_error(error)}')
         if failures:
             raise MountError(f"UnmountVolume.TearDown failed for volume {failures[0]}")
 
@@ -404,10 +418,12 @@ class Volumes:
         The bind mounts go first because they keep their volumes busy.
         """
         if self._apart:
-            kubelet_paths.hide(self._kubelet_dir / "pods" / base.name, self._mounter)
+            kubelet_paths.unmount_kubelet_paths(
+                self._kubelet_dir / "pods" / base.name, self._mounter
+            )
         for name in (_SUB_PATHS, STATE):
             if (base / name).exists():
-                discard(base / name, self._mounter)
+                unmount_and_remove(base / name, self._mounter)
         return [p for p in base.glob("volumes/*/*") if p.parent.name in self._drivers]
 
     async def remove(self, uid: str) -> None:
@@ -416,12 +432,12 @@ class Volumes:
         await self._threads.call(self.pod_dir(uid), remove_tree, self.pod_dir(uid))
 
 
-def _rendered(volume: Volume) -> bool:
+def _is_projected_type(volume: Volume) -> bool:
     sources = (volume.config_map, volume.secret, volume.downward_api, volume.projected)
     return any(source is not None for source in sources)
 
 
-def _nested(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]:
+def _nested_mounts(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]:
     """Yield (outer index, inner index, relative path) for each mount nested in another."""
     paths = [PurePosixPath(os.path.normpath("/" + m.container_path.lstrip("/"))) for m in mounts]
     index = {path: n for n, path in enumerate(paths)}
@@ -431,7 +447,9 @@ def _nested(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]
 
 
 def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:
-    if missing := sorted(name for name in names_in(mount.sub_path_expr) if not env.get(name)):
+    if missing := sorted(
+        name for name in referenced_variables(mount.sub_path_expr) if not env.get(name)
+    ):
         raise ContainerConfigError(f"missing value for {', '.join(missing)}")
     path = expand(mount.sub_path_expr, env) or mount.sub_path
     if path.startswith("/"):
@@ -441,7 +459,7 @@ def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:
     return path
 
 
-def _told(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename:
         return f"{error.filename}: {error.strerror}"
     return str(error)

@@ -15,7 +15,7 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.host.thread import HostError, HostThread
-from wherry.proxy.balancer.election import Election
+from wherry.proxy.balancer.election import ArpElection
 from wherry.proxy.balancer.link import ArpSocket, Link, attached_networks
 
 log = logging.getLogger(__name__)
@@ -37,14 +37,14 @@ class Announcer:
         self._addresses: frozenset[IPv4Address] = frozenset()
         self._foreign: frozenset[IPv4Address] = frozenset()
         self._scan_at = 0.0
-        self._links: dict[Link, tuple[ArpSocket, Election]] = {}
+        self._links: dict[Link, tuple[ArpSocket, ArpElection]] = {}
 
     @property
-    def announced(self) -> set[IPv4Address]:
+    def announced_ips(self) -> set[IPv4Address]:
         """Return the load balancer IPs for which this node currently answers ARP."""
         return {address for _, election in self._links.values() for address in election.announced}
 
-    def stand_for(self, addresses: Collection[str]) -> None:
+    def set_candidate_ips(self, addresses: Collection[str]) -> None:
         """Set the load balancer IPs for which this node takes part in the ARP election."""
         self._addresses = frozenset(map(IPv4Address, addresses))
         self._scan_at = 0.0
@@ -59,7 +59,7 @@ class Announcer:
         try:
             while True:
                 self._wake.clear()
-                await self._step(sockets)
+                await self._step_elections(sockets)
                 wake_at = min([self._scan_at, *(e.wake_at for _, e in self._links.values())])
                 left_s = max(wake_at - self._clock.monotonic(), 0.005) if self._addresses else None
                 with suppress(TimeoutError):
@@ -71,24 +71,24 @@ class Announcer:
             for link in list(self._links):
                 self._close(link)
 
-    async def _step(self, sockets: select.epoll) -> None:
-        before = self.announced
+    async def _step_elections(self, sockets: select.epoll) -> None:
+        before = self.announced_ips
         if self._clock.monotonic() >= self._scan_at:
             self._scan_at = self._clock.monotonic() + RESCAN_S
             try:
-                await self._scan(sockets)
+                await self._scan_interfaces(sockets)
             except HostError as error:
                 log.warning("load balancer addresses not announced: %s", error)
         now = self._clock.monotonic()  # before the packets: a pause must not look like silence
         for arp, election in self._links.values():
             for packet in election.step(arp.receive(), now):
                 arp.send(packet)
-        for address in sorted(before ^ self.announced):
+        for address in sorted(before ^ self.announced_ips):
             log.info(
                 "%s %s", "no longer announcing" if address in before else "announcing", address
             )
 
-    async def _scan(self, sockets: select.epoll) -> None:
+    async def _scan_interfaces(self, sockets: select.epoll) -> None:
         networks = await self._host.call(attached_networks) if self._addresses else []
         wanted: dict[Link, list[IPv4Address]] = defaultdict(list)
         for address in self._addresses:
@@ -104,8 +104,8 @@ class Announcer:
             if link not in self._links:
                 arp = await self._host.call(ArpSocket, link)
                 sockets.register(arp.socket, select.EPOLLIN)
-                self._links[link] = (arp, Election(link.mac))
-            self._links[link][1].stand_for(addresses, self._clock.monotonic())
+                self._links[link] = (arp, ArpElection(link.mac))
+            self._links[link][1].set_candidate_ips(addresses, self._clock.monotonic())
 
     def _close(self, link: Link) -> None:
         arp, _ = self._links.pop(link)

@@ -15,7 +15,7 @@ import msgspec
 from wherry.api.families import IPV4
 from wherry.api.load_balancer import EXCLUDE_LABEL, POOL_ADDRESS, origin_of
 from wherry.api.objects import Service
-from wherry.host.file import File
+from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
 from wherry.proxy.address import parse_addresses
 from wherry.proxy.proxy import Proxy
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 SETTLE_S: Final = 0.1
 
 
-class Candidates:
+class CandidateIpTracker:
     """Computes the load balancer IPs that this node can serve, from the caches of `proxy`.
 
     `stand_for` is called with the IPs whenever they change.
@@ -35,7 +35,7 @@ class Candidates:
         node: str,
         proxy: Proxy,
         stand_for: Callable[[list[str]], None],
-        checkpoint: File,
+        checkpoint: AtomicFile,
         boot_id: str,
     ) -> None:
         self._node = node
@@ -46,26 +46,26 @@ class Candidates:
         self._wake = asyncio.Event()
         proxy.services.add_index("origin", lambda s: filter(None, [origin_of(s)]))
         for informer in (proxy.services, proxy.slices, proxy.nodes):
-            informer.add_listener(self._changed)
+            informer.add_listener(self._on_change)
 
     async def run(self) -> None:
         """Report the servable load balancer IPs at each change and save them, until cancelled."""
-        current = self._recall()
+        current = self._load_checkpoint()
         self._stand_for(current)
         await self._proxy.synced.wait()
         while True:
             self._wake.clear()
-            if (addresses := sorted(set(self._addresses()))) != current:
+            if (addresses := sorted(set(self._servable_addresses()))) != current:
                 current = addresses
                 self._stand_for(current)
                 await asyncio.to_thread(self._save, current)
             await asyncio.sleep(SETTLE_S)
             await self._wake.wait()
 
-    def _changed(self, _old: object, _new: object) -> None:
+    def _on_change(self, _old: object, _new: object) -> None:
         self._wake.set()
 
-    def _addresses(self) -> Iterator[str]:
+    def _servable_addresses(self) -> Iterator[str]:
         node = self._proxy.nodes.get(self._node)
         if node is None or EXCLUDE_LABEL in node.metadata.labels:
             return
@@ -81,7 +81,7 @@ class Candidates:
             for endpoint in each.endpoints
         )
 
-    def _recall(self) -> list[str]:
+    def _load_checkpoint(self) -> list[str]:
         with suppress(msgspec.DecodeError):
             saved = msgspec.json.decode(self._checkpoint.load() or b"{}", type=dict[str, list[str]])
             return saved.get(self._boot_id, [])

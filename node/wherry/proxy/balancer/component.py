@@ -9,7 +9,7 @@ from wherry.api.clock import Clock
 from wherry.host.file import DiskFile
 from wherry.host.thread import HostThread
 from wherry.proxy.balancer.announcer import Announcer
-from wherry.proxy.balancer.candidates import Candidates
+from wherry.proxy.balancer.candidates import CandidateIpTracker
 from wherry.proxy.proxy import Proxy
 
 _BOOT_ID: Final = DiskFile(Path("/proc/sys/kernel/random/boot_id"))
@@ -24,7 +24,9 @@ async def announce(node: str, state_dir: Path, proxy: Proxy, clock: Clock, netns
         announcer = Announcer(host, clock)
         checkpoint = DiskFile(state_dir / "announce.json")
         boot_id = (_BOOT_ID.load() or b"").decode().strip()
-        candidates = Candidates(node, proxy, announcer.stand_for, checkpoint, boot_id)
+        candidates = CandidateIpTracker(
+            node, proxy, announcer.set_candidate_ips, checkpoint, boot_id
+        )
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(candidates.run(), name="balancer-candidates")
             tasks.create_task(announcer.run(), name="balancer-announcer")

@@ -33,7 +33,7 @@ def rank(address: IPv4Address, mac: bytes) -> float:
     return int.from_bytes(hashlib.sha256(address.packed + mac).digest()[:6]) / (1 << 48)
 
 
-class Election:
+class ArpElection:
     """The ARP election state of one interface; `announced` are the IPs that it has won."""
 
     def __init__(self, mac: bytes) -> None:
@@ -46,9 +46,9 @@ class Election:
         """Return the time of the next announcement or takeover; raises without any candidate IP."""
         return min(self._due.values())
 
-    def stand_for(self, addresses: Collection[IPv4Address], now: float) -> None:
+    def set_candidate_ips(self, addresses: Collection[IPv4Address], now: float) -> None:
         """Set the IPs for which this interface takes part in the ARP election."""
-        self._due = {a: self._due.get(a) or now + self._patience_s(a) for a in addresses}
+        self._due = {a: self._due.get(a) or now + self._takeover_delay_s(a) for a in addresses}
         self.announced.intersection_update(addresses)
 
     def step(self, received: Iterable[Arp], now: float) -> list[Arp]:
@@ -59,7 +59,7 @@ class Election:
             if address not in self._due or packet.sender_mac == self._mac:
                 continue
             if packet.sender == address:
-                self._heard(address, packet.sender_mac, now)
+                self._on_rival_announcement(address, packet.sender_mac, now)
             elif packet.operation == REQUEST and address in self.announced:
                 out.append(Arp(REPLY, self._mac, address, packet.sender_mac, packet.sender))
         for address, due in self._due.items():
@@ -69,12 +69,12 @@ class Election:
                 out.append(Arp(REQUEST, self._mac, address, bytes(6), address))
         return out
 
-    def _heard(self, address: IPv4Address, other: bytes, now: float) -> None:
+    def _on_rival_announcement(self, address: IPv4Address, other: bytes, now: float) -> None:
         if address in self.announced and rank(address, self._mac) < rank(address, other):
             self._due[address] = now
         else:
             self.announced.discard(address)
-            self._due[address] = now + self._patience_s(address)
+            self._due[address] = now + self._takeover_delay_s(address)
 
-    def _patience_s(self, address: IPv4Address) -> float:
+    def _takeover_delay_s(self, address: IPv4Address) -> float:
         return SILENCE_S + SKEW_S * rank(address, self._mac)

@@ -29,7 +29,7 @@ from pyroute2.netlink.exceptions import NetlinkError
 from wherry.api.clock import Clock
 from wherry.host.netlink import FLOATING_LABEL
 from wherry.host.thread import HostError, HostThread
-from wherry.proxy.balancer.election import Election
+from wherry.proxy.balancer.election import ArpElection
 from wherry.proxy.balancer.link import ArpSocket, Link, attached_networks
 
 log = logging.getLogger(__name__)
@@ -59,7 +59,7 @@ def link_for(address: IPv4Address) -> Link:
     raise HostError("it is not a host address in a subnet of this machine")
 
 
-def _change(action: str, link: Link, address: IPv4Address) -> None:
+def _change_address(action: str, link: Link, address: IPv4Address) -> None:
     lifetime = {"valid_lft": LIFETIME_S, "preferred_lft": LIFETIME_S} if action == "replace" else {}
     try:
         with IPRoute() as route:
@@ -101,18 +101,18 @@ class FloatingAddress:
                 arp = await self._host.call(ArpSocket, link)
                 self.problem = None
                 with closing(arp.socket):
-                    await self._elect(link, arp)
+                    await self._run_election(link, arp)
             except HostError as error:
                 self.problem = str(error)
                 await asyncio.sleep(RENEW_S)
 
-    async def _elect(self, link: Link, arp: ArpSocket) -> None:
+    async def _run_election(self, link: Link, arp: ArpSocket) -> None:
         """Run the floating IP's election on `link`; return if the interface is replaced."""
-        election, address, renew_at = Election(link.mac), self._address, 0.0
+        election, address, renew_at = ArpElection(link.mac), self._address, 0.0
         try:
             while True:
                 now = self._clock.monotonic()  # before the packets: a pause is no silence
-                election.stand_for([address] if self._serves() else [], now)
+                election.set_candidate_ips([address] if self._serves() else [], now)
                 received = arp.receive()
                 answers = election.step(received, now)
                 heard = any(
@@ -124,7 +124,7 @@ class FloatingAddress:
                     renew_at = now + RENEW_S
                     if await self._host.call(link_for, address) != link:
                         return
-                    await self._hold(link, hold=hold)
+                    await self._set_held(link, hold=hold)
                 for packet in answers:
                     arp.send(packet)
                 if hold or heard:
@@ -132,14 +132,16 @@ class FloatingAddress:
                 await asyncio.sleep(_STEP_S)
         finally:
             with suppress(HostError):
-                await self._hold(link, hold=False)
+                await self._set_held(link, hold=False)
 
-    async def _hold(self, link: Link, *, hold: bool) -> None:
+    async def _set_held(self, link: Link, *, hold: bool) -> None:
         was, self._held = self._held, hold
         if was and not hold:
             await self._reset_connections()
         if hold or was:
-            await self._host.call(_change, "replace" if hold else "del", link, self._address)
+            await self._host.call(
+                _change_address, "replace" if hold else "del", link, self._address
+            )
         if hold != was:
             log.info("%s %s", "announcing" if hold else "no longer announcing", self._address)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from wherry.host.ruleset import Chain, Jump, Rule
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 
 MARK: Final = "0x4000"
 MARK_MASQ: Final = "KUBE-MARK-MASQ"
@@ -25,23 +25,25 @@ UNORDERED: Final = (SERVICES, NODE_PORTS)
 """Chains whose portal entries come first, in any order, since no two match the same packet."""
 
 
-def comment(text: str) -> str:
+def comment_match(text: str) -> str:
     """Return the iptables `-m comment` match for `text`."""
     return f'-m comment --comment "{text}"'
 
 
-def node_port_destinations(facts: Facts) -> list[str]:
+def node_port_destinations(facts: RuleSettings) -> list[str]:
     """Return the iptables `-d` matches for NodePort addresses, each with a trailing space."""
     if facts.node_port_ranges is not None:
         return [f"-d {cidr} " for cidr in facts.node_port_ranges]
-    return ["" if facts.localnet else f"! -d {facts.loopback} "]
+    return ["" if facts.localnet else f"! -d {facts.loopback_cidr} "]
 
 
-def shared_chain(chain: Chain, entries: Iterable[Rule], facts: Facts) -> tuple[Rule, ...]:
+def shared_chain_rules(
+    chain: Chain, entries: Iterable[Rule], facts: RuleSettings
+) -> tuple[Rule, ...]:
     """Return all rules of a shared chain such as KUBE-SERVICES, given the Services' `entries`."""
     if chain == SERVICES:
         note = "kubernetes service nodeports; NOTE: this must be the last rule in this chain"
-        last = f"{comment(note)} -m addrtype --dst-type LOCAL -j KUBE-NODEPORTS"
+        last = f"{comment_match(note)} -m addrtype --dst-type LOCAL -j KUBE-NODEPORTS"
         return (*entries, *(to + last for to in node_port_destinations(facts)))
     if chain in (EXTERNAL_REFUSALS, SOURCE_RANGES):
         # A load balancer's address may be a node's, and so also that of a hostNetwork endpoint.
@@ -49,12 +51,12 @@ def shared_chain(chain: Chain, entries: Iterable[Rule], facts: Facts) -> tuple[R
     return tuple(entries)
 
 
-def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
+def fixed_chains(facts: RuleSettings) -> dict[Chain, tuple[Rule, ...]]:
     """Return the iptables chains that do not depend on Services, such as KUBE-POSTROUTING."""
     # With route_localnet, neighbours could reach what listens on 127.0.0.1 (CVE-2020-8558). The
     # sysctl outlives the flag, so the rule does not depend on the flag.
     localnet = (
-        f"! -s 127.0.0.0/8 -d 127.0.0.0/8 {comment('block incoming localnet connections')} "
+        f"! -s 127.0.0.0/8 -d 127.0.0.0/8 {comment_match('block incoming localnet connections')} "
         "-m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"
     )
     host_endpoints = tuple(
@@ -67,37 +69,41 @@ def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
             f"-m mark ! --mark {MARK}/{MARK} -j RETURN",
             # The mark is removed, so that a packet that passes twice is masqueraded once.
             f"-j MARK --set-xmark {MARK}/0x0",
-            f"{comment('kubernetes service traffic requiring SNAT')} -j MASQUERADE --random-fully",
+            f"{comment_match('kubernetes service traffic requiring SNAT')} -j MASQUERADE --random-fully",
         ),
         Chain("filter", "KUBE-FORWARD"): (
             "-m conntrack --ctstate INVALID -j DROP",
-            f"{comment('kubernetes forwarding rules')} -m mark --mark {MARK}/{MARK} -j ACCEPT",
-            f"{comment('kubernetes forwarding conntrack rule')} "
+            f"{comment_match('kubernetes forwarding rules')} -m mark --mark {MARK}/{MARK} -j ACCEPT",
+            f"{comment_match('kubernetes forwarding conntrack rule')} "
             "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
         ),
-        Chain("filter", "KUBE-FIREWALL"): (localnet,) if facts.ipv4 else (),
+        Chain("filter", "KUBE-FIREWALL"): (localnet,) if facts.is_ipv4 else (),
         Chain("filter", "KUBE-HOST-ENDPOINTS"): host_endpoints if facts.cluster_cidr else (),
     }
 
 
-def jumps() -> tuple[Jump, ...]:
+def builtin_chain_jumps() -> tuple[Jump, ...]:
     """Return the jumps from the built-in iptables chains to the KUBE-* chains.
 
     A later one is inserted above an earlier one.
     """
-    portals = comment("kubernetes service portals")
-    external = comment("kubernetes externally-visible service portals")
-    firewall = comment("kubernetes load balancer firewall")
-    host = comment("kubernetes service endpoints on this host")
-    health = comment("kubernetes health check service ports")
+    portals = comment_match("kubernetes service portals")
+    external = comment_match("kubernetes externally-visible service portals")
+    firewall = comment_match("kubernetes load balancer firewall")
+    host = comment_match("kubernetes service endpoints on this host")
+    health = comment_match("kubernetes health check service ports")
     new, hooks = "-m conntrack --ctstate NEW", ("INPUT", "FORWARD", "OUTPUT")
     wanted = [
         ("nat", "PREROUTING", f"{portals} -j KUBE-SERVICES"),
         ("nat", "OUTPUT", f"{portals} -j KUBE-SERVICES"),
-        ("nat", "POSTROUTING", f"{comment('kubernetes postrouting rules')} -j KUBE-POSTROUTING"),
+        (
+            "nat",
+            "POSTROUTING",
+            f"{comment_match('kubernetes postrouting rules')} -j KUBE-POSTROUTING",
+        ),
         *(("filter", hook, f"{new} {external} -j KUBE-EXTERNAL-SERVICES") for hook in hooks),
         ("filter", "FORWARD", f"{new} {portals} -j KUBE-SERVICES"),
-        ("filter", "FORWARD", f"{comment('kubernetes forwarding rules')} -j KUBE-FORWARD"),
+        ("filter", "FORWARD", f"{comment_match('kubernetes forwarding rules')} -j KUBE-FORWARD"),
         ("filter", "OUTPUT", f"{new} {portals} -j KUBE-SERVICES"),
         ("filter", "INPUT", f"{host} -j KUBE-HOST-ENDPOINTS"),
         ("filter", "INPUT", f"{health} -j KUBE-NODEPORTS"),

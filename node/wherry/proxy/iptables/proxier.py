@@ -13,10 +13,10 @@ from typing import Final
 from wherry.host.iptables import BUILTIN_CHAINS, Iptables
 from wherry.host.ruleset import Chain, Jump, Rule, RuleSet, diff
 from wherry.host.thread import HostError
-from wherry.proxy.config import Facts
-from wherry.proxy.iptables.frame import SHARED, UNORDERED, shared_chain
-from wherry.proxy.iptables.render import OWNED_CHAINS, PortalRules, combine, render
-from wherry.proxy.portal import Portal
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.iptables.frame import SHARED, UNORDERED, shared_chain_rules
+from wherry.proxy.iptables.render import OWNED_CHAINS, ServicePortRules, combine, render
+from wherry.proxy.portal import ServicePortal
 
 log = logging.getLogger(__name__)
 MANY: Final = 500
@@ -35,12 +35,12 @@ class IptablesProxier:
 
     def __init__(self, iptables: Iptables) -> None:
         self._iptables = iptables
-        self._parts: dict[tuple[str, str], PortalRules] = {}
+        self._parts: dict[tuple[str, str], ServicePortRules] = {}
         self._has_sctp = False
-        self._facts: Facts | None = None  # None unless all of `_parts` were written
+        self._facts: RuleSettings | None = None  # None unless all of `_parts` were written
         self._sampled = 0
 
-    async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
+    async def sync(self, portals: Sequence[ServicePortal], facts: RuleSettings) -> None:
         """Read the iptables rules back, and repair them to match all Service ports.
 
         With over 500 ports, the full `iptables-save` runs only if a sample shows drift.
@@ -52,11 +52,13 @@ class IptablesProxier:
         self._facts = None
         self._parts.clear()  # `_render` counts them to choose compact rules
         self._parts = await self._render(portals, facts)
-        desired = combine(self._in_order(), facts)
-        await self._restore(_repairs(desired, await self._iptables.save(), facts))
+        desired = combine(self._sorted_port_rules(), facts)
+        await self._restore(_repair_inputs(desired, await self._iptables.save(), facts))
         self._facts = facts
 
-    async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
+    async def update(
+        self, old: Sequence[ServicePortal], new: Sequence[ServicePortal], facts: RuleSettings
+    ) -> None:
         """Replace the iptables rules of the Service ports `old` by those of `new`.
 
         Only chains that differ are written; KUBE-SERVICES is not rewritten if it only grows.
@@ -65,40 +67,48 @@ class IptablesProxier:
         before = [self._parts.pop(portal.key) for portal in old if portal.key in self._parts]
         after = await self._render(new, facts)
         self._parts.update(after)
-        desired, inserted = _chains(after.values()), list[Jump]()
+        desired, inserted = _merged_chains(after.values()), list[Jump]()
         for chain in SHARED:
-            had, has = _entries(before, chain), _entries(after.values(), chain)
+            had, has = (
+                _shared_chain_entries(before, chain),
+                _shared_chain_entries(after.values(), chain),
+            )
             if chain in UNORDERED and set(had) <= set(has):
                 inserted += [Jump(chain, rule, first=True) for rule in sorted({*has} - {*had})]
             elif had != has:
-                desired[chain] = shared_chain(chain, _entries(self._in_order(), chain), facts)
+                desired[chain] = shared_chain_rules(
+                    chain, _shared_chain_entries(self._sorted_port_rules(), chain), facts
+                )
         rules = RuleSet(desired, tuple(inserted))
-        await self._restore(diff(rules, _chains(before), owned=OWNED_CHAINS))
+        await self._restore(diff(rules, _merged_chains(before), owned=OWNED_CHAINS))
         self._facts = facts
 
     async def cleanup(self) -> bool:
         """Remove the proxy's iptables chains and their jumps; return whether there were any."""
-        ours = (*OWNED_CHAINS, *(chain.name for chain in render((), Facts()).chains))
+        ours = (*OWNED_CHAINS, *(chain.name for chain in render((), RuleSettings()).chains))
         inputs = diff(RuleSet({}), await self._iptables.save(), owned=ours)
         await self._restore(inputs)
         return bool(inputs)
 
-    async def _sample_is_intact(self, facts: Facts) -> bool:
-        parts = self._in_order()
+    async def _sample_is_intact(self, facts: RuleSettings) -> bool:
+        parts = self._sorted_port_rules()
         first = self._sampled if self._sampled < len(parts) else 0
         self._sampled = first + SAMPLE
         sample = combine(parts[first : self._sampled], facts)
-        shared = {chain: shared_chain(chain, _entries(parts, chain), facts) for chain in SHARED}
+        shared = {
+            chain: shared_chain_rules(chain, _shared_chain_entries(parts, chain), facts)
+            for chain in SHARED
+        }
         desired = RuleSet({**sample.chains, **shared}, sample.jumps)
         try:
             actual = await self._iptables.read([*BUILTIN_CHAINS, *desired.chains])
         except HostError:
             return False
-        return not _repairs(desired, actual, facts)
+        return not _repair_inputs(desired, actual, facts)
 
     async def _render(
-        self, portals: Sequence[Portal], facts: Facts
-    ) -> dict[tuple[str, str], PortalRules]:
+        self, portals: Sequence[ServicePortal], facts: RuleSettings
+    ) -> dict[tuple[str, str], ServicePortRules]:
         """Render the rules of each Service port, skipping SCTP if the kernel lacks `xt_sctp`.
 
         One rule that the kernel refuses would stop the update of every Service.
@@ -111,9 +121,9 @@ class IptablesProxier:
                 log.warning("no rules for %s: SCTP needs xt_sctp: %s", ", ".join(names), error)
                 portals = [portal for portal in portals if portal.protocol != "sctp"]
         compact = len(self._parts) + len(portals) > MANY
-        return {portal.key: PortalRules(portal, facts, compact=compact) for portal in portals}
+        return {portal.key: ServicePortRules(portal, facts, compact=compact) for portal in portals}
 
-    def _in_order(self) -> list[PortalRules]:
+    def _sorted_port_rules(self) -> list[ServicePortRules]:
         return [self._parts[key] for key in sorted(self._parts)]
 
     async def _restore(self, inputs: Iterable[str]) -> None:
@@ -121,22 +131,24 @@ class IptablesProxier:
             await self._iptables.restore(text)
 
 
-def _repairs(desired: RuleSet, actual: dict[Chain, list[Rule]], facts: Facts) -> list[str]:
+def _repair_inputs(
+    desired: RuleSet, actual: dict[Chain, list[Rule]], facts: RuleSettings
+) -> list[str]:
     """Return the `iptables-restore` inputs that turn `actual` into `desired`.
 
     Entries of KUBE-SERVICES and KUBE-NODEPORTS that are merely out of order are left alone.
     """
     for chain in UNORDERED:
         wanted, found = list(desired.chains[chain]), actual.get(chain)
-        count = len(wanted) - len(shared_chain(chain, (), facts))
+        count = len(wanted) - len(shared_chain_rules(chain, (), facts))
         if found and found[count:] == wanted[count:] and sorted(found) == sorted(wanted):
             actual = {**actual, chain: wanted}
     return diff(desired, actual, owned=OWNED_CHAINS)
 
 
-def _chains(parts: Iterable[PortalRules]) -> dict[Chain, tuple[Rule, ...]]:
+def _merged_chains(parts: Iterable[ServicePortRules]) -> dict[Chain, tuple[Rule, ...]]:
     return {chain: rules for part in parts for chain, rules in part.chains.items()}
 
 
-def _entries(parts: Iterable[PortalRules], chain: Chain) -> list[Rule]:
+def _shared_chain_entries(parts: Iterable[ServicePortRules], chain: Chain) -> list[Rule]:
     return [rule for part in parts for rule in part.entries.get(chain, ())]

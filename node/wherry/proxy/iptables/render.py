@@ -24,134 +24,152 @@ import hashlib
 from collections.abc import Iterable, Sequence
 
 from wherry.host.ruleset import Chain, Rule, RuleSet
-from wherry.proxy.config import Facts
+from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables import frame
-from wherry.proxy.iptables.frame import MARK_MASQ, comment
-from wherry.proxy.portal import Backend, Portal
+from wherry.proxy.iptables.frame import MARK_MASQ, comment_match
+from wherry.proxy.portal import ServiceBackend, ServicePortal
 
 OWNED_CHAINS = ("KUBE-SVC-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-SVL-", "KUBE-FW-")
 """Prefixes of the chains that come and go with Services."""
 
 
-def render(portals: Iterable[Portal], facts: Facts) -> RuleSet:
+def render(portals: Iterable[ServicePortal], facts: RuleSettings) -> RuleSet:
     """Return all iptables rules of the proxy for the Service ports in `portals`."""
-    return combine([PortalRules(portal, facts) for portal in portals], facts)
+    return combine([ServicePortRules(portal, facts) for portal in portals], facts)
 
 
-def combine(parts: Sequence["PortalRules"], facts: Facts) -> RuleSet:
+def combine(parts: Sequence["ServicePortRules"], facts: RuleSettings) -> RuleSet:
     """Return all iptables rules of the proxy, given the rules of each Service port."""
     chains = frame.fixed_chains(facts)
     for part in parts:
         chains.update(part.chains)
     for chain in frame.SHARED:
         entries = (rule for part in parts for rule in part.entries.get(chain, ()))
-        chains[chain] = frame.shared_chain(chain, entries, facts)
-    return RuleSet(chains, frame.jumps())
+        chains[chain] = frame.shared_chain_rules(chain, entries, facts)
+    return RuleSet(chains, frame.builtin_chain_jumps())
 
 
-class PortalRules:
+class ServicePortRules:
     """The iptables rules of one Service port: its own `chains`, and `entries` in shared ones.
 
     With `compact`, only endpoints that need a KUBE-SEP chain have one: for affinity, or for hairpin
     traffic on this node. The DNAT of the others is in the KUBE-SVC chain.
     """
 
-    def __init__(self, portal: Portal, facts: Facts, *, compact: bool = False) -> None:
+    def __init__(
+        self, portal: ServicePortal, facts: RuleSettings, *, compact: bool = False
+    ) -> None:
         self.chains: dict[Chain, tuple[Rule, ...]] = {}
         self.entries: dict[Chain, list[Rule]] = {}
         self.portal = portal
         self._facts = facts
         self._compact = compact and not portal.affinity_s
-        self._bits = 32 if facts.ipv4 else 128
+        self._bits = 32 if facts.is_ipv4 else 128
         self._svc = chain_name("KUBE-SVC", *portal.key)
         self._svl, self._ext, self._fw = (
             self._svc.replace("SVC", kind, 1) for kind in ("SVL", "EXT", "FW")
         )
-        self._internal()
-        if portal.external:
-            self._external()
+        self._add_cluster_ip_rules()
+        if portal.is_external:
+            self._add_external_rules()
         if portal.balancer_ips:
-            self._balancer()
+            self._add_load_balancer_rules()
         if portal.health_port:
-            note = comment(f"{portal.name} health check node port")
+            note = comment_match(f"{portal.name} health check node port")
             accept = f"-p tcp {note} -m tcp --dport {portal.health_port} -j ACCEPT"
-            self._enter(frame.HEALTH_CHECKS, accept)
-        if portal.uses_cluster:
-            self._spread(self._svc, portal.cluster)
-        if portal.uses_local:
-            self._spread(self._svl, portal.local)
+            self._add_to_shared_chain(frame.HEALTH_CHECKS, accept)
+        if portal.uses_cluster_endpoints:
+            self._add_balancing_chain(self._svc, portal.cluster)
+        if portal.uses_local_endpoints:
+            self._add_balancing_chain(self._svl, portal.local)
 
-    def _internal(self) -> None:
+    def _add_cluster_ip_rules(self) -> None:
         portal = self.portal
-        if portal.inner:
+        if portal.internal_endpoints:
             chain = self._svl if portal.internal_local else self._svc
-            self._enter(frame.SERVICES, f"{self._to(portal.cluster_ip, 'cluster IP')} -j {chain}")
+            self._add_to_shared_chain(
+                frame.SERVICES,
+                f"{self._destination_match(portal.cluster_ip, 'cluster IP')} -j {chain}",
+            )
         else:
-            why, verdict = self._refusal()
-            self._enter(frame.REFUSALS, f"{self._to(portal.cluster_ip, why)} -j {verdict}")
+            why, verdict = self._no_endpoints_target()
+            self._add_to_shared_chain(
+                frame.REFUSALS, f"{self._destination_match(portal.cluster_ip, why)} -j {verdict}"
+            )
 
-    def _external(self) -> None:
+    def _add_external_rules(self) -> None:
         portal, proto = self.portal, self.portal.protocol
         node_port = f"-m {proto} --dport {portal.node_port}"
         if portal.cluster:
-            self.chains[Chain("nat", self._ext)] = tuple(self._external_policy())
+            self.chains[Chain("nat", self._ext)] = tuple(self._external_policy_rules())
             for address in portal.external_ips:
-                self._enter(frame.SERVICES, f"{self._to(address, 'external IP')} -j {self._ext}")
+                self._add_to_shared_chain(
+                    frame.SERVICES,
+                    f"{self._destination_match(address, 'external IP')} -j {self._ext}",
+                )
             if portal.node_port:
-                match = f"-p {proto} {comment(portal.name)} {node_port}"
-                self._enter(frame.NODE_PORTS, f"{match} -j {self._ext}")
-        if not portal.outer:
-            why, verdict = self._refusal()
-            matches = [self._to(address, why) for address in portal.outer_ips]
+                match = f"-p {proto} {comment_match(portal.name)} {node_port}"
+                self._add_to_shared_chain(frame.NODE_PORTS, f"{match} -j {self._ext}")
+        if not portal.external_endpoints:
+            why, verdict = self._no_endpoints_target()
+            matches = [
+                self._destination_match(address, why) for address in portal.external_and_lb_ips
+            ]
             if portal.node_port:
-                note = comment(f"{portal.name} {why}")
+                note = comment_match(f"{portal.name} {why}")
                 match = f"-p {proto} {note} -m addrtype --dst-type LOCAL {node_port}"
                 matches += [to + match for to in frame.node_port_destinations(self._facts)]
-            self._enter(frame.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches))
+            self._add_to_shared_chain(
+                frame.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches)
+            )
 
-    def _external_policy(self) -> Iterable[Rule]:
+    def _external_policy_rules(self) -> Iterable[Rule]:
         what = f"{self.portal.name} external destinations"
         if not self.portal.external_local:
-            yield f"{comment(f'masquerade traffic for {what}')} -j {MARK_MASQ}"
+            yield f"{comment_match(f'masquerade traffic for {what}')} -j {MARK_MASQ}"
             yield f"-j {self._svc}"
             return
         # Traffic of pods and of the host is handled like that to the cluster IP.
         if pods := self._facts.cluster_cidr:
-            yield f"-s {pods} {comment(f'pod traffic for {what}')} -j {self._svc}"
+            yield f"-s {pods} {comment_match(f'pod traffic for {what}')} -j {self._svc}"
         local = "-m addrtype --src-type LOCAL"
-        yield f"{comment(f'masquerade LOCAL traffic for {what}')} {local} -j {MARK_MASQ}"
-        yield f"{comment(f'route LOCAL traffic for {what}')} {local} -j {self._svc}"
+        yield f"{comment_match(f'masquerade LOCAL traffic for {what}')} {local} -j {MARK_MASQ}"
+        yield f"{comment_match(f'route LOCAL traffic for {what}')} {local} -j {self._svc}"
         if self.portal.local:
             yield f"-j {self._svl}"
 
-    def _balancer(self) -> None:
+    def _add_load_balancer_rules(self) -> None:
         """Add the rules for load balancer IPs; clients outside the source ranges are dropped."""
         portal, ranges = self.portal, self.portal.source_ranges
         if portal.cluster and ranges is not None:
             self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)
         for address in portal.balancer_ips:
-            to = self._to(address, "loadbalancer IP")
+            to = self._destination_match(address, "loadbalancer IP")
             if portal.cluster:
-                self._enter(frame.SERVICES, f"{to} -j {self._ext if ranges is None else self._fw}")
+                self._add_to_shared_chain(
+                    frame.SERVICES, f"{to} -j {self._ext if ranges is None else self._fw}"
+                )
             if ranges is not None:
                 allowed = (f"-s {cidr} {to} -j RETURN" for cidr in ranges)
-                self._enter(frame.SOURCE_RANGES, *allowed, f"{to} -j DROP")
+                self._add_to_shared_chain(frame.SOURCE_RANGES, *allowed, f"{to} -j DROP")
 
-    def _spread(self, name: str, backends: Sequence[Backend]) -> None:
+    def _add_balancing_chain(self, name: str, backends: Sequence[ServiceBackend]) -> None:
         """Add a chain that chooses one of the endpoints, each with the same probability."""
         portal, rules = self.portal, []
         if pods := self._facts.cluster_cidr:
-            rules.append(f"! -s {pods} {self._to(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}")
-        ends = [self._endpoint(backend) for backend in backends]
+            rules.append(
+                f"! -s {pods} {self._destination_match(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}"
+            )
+        ends = [self._add_endpoint_chain(backend) for backend in backends]
         if portal.affinity_s:
             known = f"--rcheck --seconds {portal.affinity_s} --reap"
-            rules += [f"{note}{self._recent(known, sep)} -j {sep}" for note, sep in ends]
+            rules += [f"{note}{self._recent_match(known, sep)} -j {sep}" for note, sep in ends]
         for left, (match, target) in zip(range(len(ends), 0, -1), ends, strict=True):
-            chance = f" -m statistic --mode random --probability {probability(left)}"
+            chance = f" -m statistic --mode random --probability {format_probability(left)}"
             rules.append(f"{match}{chance if left > 1 else ''} -j {target}")
         self.chains[Chain("nat", name)] = tuple(rules)
 
-    def _endpoint(self, backend: Backend) -> tuple[str, str]:
+    def _add_endpoint_chain(self, backend: ServiceBackend) -> tuple[str, str]:
         """Return (match, target) of the rule for one endpoint, adding its KUBE-SEP chain.
 
         In compact mode the target may be the DNAT itself, without a chain.
@@ -159,15 +177,15 @@ class PortalRules:
         portal, proto = self.portal, self.portal.protocol
         if self._compact and backend.address not in portal.hairpins:
             return f"-p {proto}", f"DNAT --to-destination {backend}"
-        name, note = chain_name("KUBE-SEP", *portal.key, str(backend)), comment(portal.name)
-        remember = self._recent("--set", name) if portal.affinity_s else ""
+        name, note = chain_name("KUBE-SEP", *portal.key, str(backend)), comment_match(portal.name)
+        remember = self._recent_match("--set", name) if portal.affinity_s else ""
         self.chains[Chain("nat", name)] = (
             f"-s {backend.address}/{self._bits} {note} -j {MARK_MASQ}",
             f"-p {proto} {note}{remember} -m {proto} -j DNAT --to-destination {backend}",
         )
-        return comment(f"{portal.name} -> {backend}"), name
+        return comment_match(f"{portal.name} -> {backend}"), name
 
-    def _refusal(self) -> tuple[str, str]:
+    def _no_endpoints_target(self) -> tuple[str, str]:
         """Return (comment, target) for a Service port that has no endpoint to send traffic to.
 
         The target is REJECT without any endpoints, and DROP if only other nodes have some.
@@ -177,18 +195,18 @@ class PortalRules:
         """
         if self.portal.cluster:
             return "has no local endpoints", "DROP"
-        icmp = "icmp" if self._facts.ipv4 else "icmp6"
+        icmp = "icmp" if self._facts.is_ipv4 else "icmp6"
         return "has no endpoints", f"REJECT --reject-with {icmp}-port-unreachable"
 
-    def _recent(self, action: str, name: str) -> str:
-        mask = "255.255.255.255" if self._facts.ipv4 else ":".join(["ffff"] * 8)
+    def _recent_match(self, action: str, name: str) -> str:
+        mask = "255.255.255.255" if self._facts.is_ipv4 else ":".join(["ffff"] * 8)
         return f" -m recent {action} --name {name} --mask {mask} --rsource"
 
-    def _to(self, address: str, what: str) -> str:
-        proto, note = self.portal.protocol, comment(f"{self.portal.name} {what}")
+    def _destination_match(self, address: str, what: str) -> str:
+        proto, note = self.portal.protocol, comment_match(f"{self.portal.name} {what}")
         return f"-d {address}/{self._bits} -p {proto} {note} -m {proto} --dport {self.portal.port}"
 
-    def _enter(self, chain: Chain, *rules: Rule) -> None:
+    def _add_to_shared_chain(self, chain: Chain, *rules: Rule) -> None:
         self.entries.setdefault(chain, []).extend(rules)
 
 
@@ -198,6 +216,6 @@ def chain_name(prefix: str, *parts: str) -> str:
     return f"{prefix}-{base64.b32encode(digest[:10]).decode()}"
 
 
-def probability(left: int) -> str:
+def format_probability(left: int) -> str:
     """Return the probability 1/`left` as `iptables-save` prints it, rounded to 31 bits."""
     return f"{round(0x80000000 / left) / 0x80000000:.11f}"

@@ -35,13 +35,21 @@ from wherry.api.times import format_micro_time
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.file import DiskFile
-from wherry.host.nft import NftCommand, removal
+from wherry.host.nft import NftCommand, delete_table_script
 from wherry.host.thread import HostError, HostThread
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 from wherry.proxy.conntrack import PROTOCOLS, NetlinkConntrack
 from wherry.proxy.link import wireguard
-from wherry.proxy.link.render import TABLE, Forward, Front, device_name, forwards, render, stale
-from wherry.proxy.link.session import Session, Tunnel
+from wherry.proxy.link.render import (
+    TABLE,
+    DnatFrontend,
+    DnatTargets,
+    device_name,
+    dnat_mappings,
+    render,
+    stale_link_flows,
+)
+from wherry.proxy.link.session import TunnelSession, TunnelSettings
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 5.0
@@ -49,7 +57,7 @@ PERIOD_S: Final = 5.0
 _SETTLE_S: Final = 0.1
 
 
-class Held(msgspec.Struct, frozen=True):
+class GatewayCheckpoint(msgspec.Struct, frozen=True):
     """The link gateway's checkpoint: its ClusterLinks and WireGuard keys."""
 
     links: tuple[ClusterLink, ...] = ()
@@ -60,25 +68,25 @@ class _Secret(msgspec.Struct):
     data: dict[str, str] = {}
 
 
-async def hold_links(
+async def run_link_gateway(
     node: str, pod_cidr: str, checkpoint: Path, api: Api, clock: Clock, rng: Random
 ) -> None:
     """Run this node's gateway for ClusterLinks until cancelled; tunnels and rules remain."""
     with closing(HostThread()) as host:
-        await Gateway(node, pod_cidr, checkpoint, api, host, clock, rng).run()
+        await LinkGateway(node, pod_cidr, checkpoint, api, host, clock, rng).run()
 
 
-async def leave_links(checkpoint: Path) -> None:
+async def remove_link_gateway(checkpoint: Path) -> None:
     """Remove the link gateway's WireGuard devices, nftables table and checkpoint file.
 
     Raises:
         HostError: something stays.
     """
     with closing(HostThread()) as host:
-        await _leave(host, checkpoint)
+        await _remove_gateway_state(host, checkpoint)
 
 
-async def _leave(host: HostThread, checkpoint: Path) -> None:
+async def _remove_gateway_state(host: HostThread, checkpoint: Path) -> None:
     await wireguard.remove_all(host)
     try:
         await host.call(checkpoint.unlink, missing_ok=True)
@@ -86,7 +94,7 @@ async def _leave(host: HostThread, checkpoint: Path) -> None:
         raise HostError(f"cannot remove {checkpoint}: {error.strerror}") from error
 
 
-class Gateway:
+class LinkGateway:
     """Maintains the WireGuard tunnels of the ClusterLinks that name this node as gateway.
 
     Every node runs one while the add-on is on; it is idle if no link names the node.
@@ -110,21 +118,23 @@ class Gateway:
         self._clock = clock
         self._links = Informer(api, CLUSTER_LINK, ClusterLink, rng=rng)
         self._links.add_listener(self._link_changed)
-        self._saved: Held | None = None
+        self._saved: GatewayCheckpoint | None = None
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
-            self._saved = msgspec.json.decode(self._checkpoint.load() or b"", type=Held)
+            self._saved = msgspec.json.decode(
+                self._checkpoint.load() or b"", type=GatewayCheckpoint
+            )
         self._keys = self._saved.keys if self._saved else {}
         self._clean = False
         self._address = ""
         self._script = self._listed = ""
-        self._fronts: dict[Front, Forward] = {}
-        self._sessions: dict[str, tuple[Session, asyncio.Task[None]]] = {}
+        self._fronts: dict[DnatFrontend, DnatTargets] = {}
+        self._sessions: dict[str, tuple[TunnelSession, asyncio.Task[None]]] = {}
         self._tasks = asyncio.TaskGroup()
         self._to_program, self._to_report = asyncio.Event(), asyncio.Event()
-        self._programming = Trouble(log, "the gateway is set up again")
-        self._saving = Trouble(log, "the links are saved again")
-        self._forgetting = Trouble(log, "stale conntrack entries are deleted again")
-        self._reporting = Trouble(log, "the gateway reports again")
+        self._programming = FailureLogger(log, "the gateway is set up again")
+        self._saving = FailureLogger(log, "the links are saved again")
+        self._forgetting = FailureLogger(log, "stale conntrack entries are deleted again")
+        self._reporting = FailureLogger(log, "the gateway reports again")
 
     async def run(self) -> None:
         """Keep the tunnels and their rules in line with the ClusterLinks, until cancelled."""
@@ -133,15 +143,15 @@ class Gateway:
             self._tasks.create_task(self._keep_reporting(), name="link-report")
             while True:
                 self._to_program.clear()
-                await self._program()
-                await _pause(self._to_program)
+                await self._sync_links()
+                await _wait_for_wake(self._to_program)
 
     def _link_changed(self, old: ClusterLink | None, new: ClusterLink | None) -> None:
         if any(each and each.status.gateway.node == self._node for each in (old, new)):
             self._to_program.set()
             self._to_report.set()
 
-    def _mine(self) -> list[ClusterLink]:
+    def _own_links(self) -> list[ClusterLink]:
         if not self._links.synced.is_set():
             return [*self._saved.links] if self._saved else []
         mine = (each for each in self._links.values() if each.status.gateway.node == self._node)
@@ -149,39 +159,39 @@ class Gateway:
 
     # -- the host ------------------------------------------------------------------
 
-    async def _program(self) -> None:
-        links = self._mine()
+    async def _sync_links(self) -> None:
+        links = self._own_links()
         try:
             if links:
-                await self._hold(links)
+                await self._program_links(links)
             elif self._links.synced.is_set() and not self._clean:
-                await self._keep_sessions([])
-                await _leave(self._host, self._checkpoint.path)
+                await self._reconcile_sessions([])
+                await _remove_gateway_state(self._host, self._checkpoint.path)
                 self._clean, self._saved, self._keys, self._script = True, None, {}, ""
-            self._programming.succeeded()
+            self._programming.record_success()
         except HostError as error:
-            self._programming.failed(str(error))
+            self._programming.record_failure(str(error))
             with suppress(HostError):  # older rules may admit what is no longer exported
-                await self._keep_sessions([])
+                await self._reconcile_sessions([])
             self._to_report.set()
 
-    async def _hold(self, links: list[ClusterLink]) -> None:
+    async def _program_links(self, links: list[ClusterLink]) -> None:
         self._clean = False
-        await self._save(Held(tuple(links), self._keys))
-        self._address = await wireguard.address_in(self._host, self._pod_cidr)
+        await self._save(GatewayCheckpoint(tuple(links), self._keys))
+        self._address = await wireguard.own_address_in_cidr(self._host, self._pod_cidr)
         names = {device_name(link, self._node) for link in links}
-        await self._stop(self._sessions.keys() - names)
+        await self._stop_sessions(self._sessions.keys() - names)
         await wireguard.remove_devices(self._host, keep=names)
-        nft, fronts = NftCommand(self._host), forwards(links, self._node, self._address)
+        nft, fronts = NftCommand(self._host), dnat_mappings(links, self._node, self._address)
         script = render(links, self._node, fronts, os.geteuid())
         if script != self._script or await nft.read(TABLE) != self._listed:
-            await nft.apply(removal(TABLE) + script)
+            await nft.apply(delete_table_script(TABLE) + script)
             self._script, self._listed = script, await nft.read(TABLE)
         if fronts != self._fronts:
-            await self._forget_stale(fronts)
-        await self._keep_sessions(links if OWN_KEY in self._keys else [])
+            await self._delete_stale_conntrack(fronts)
+        await self._reconcile_sessions(links if OWN_KEY in self._keys else [])
 
-    async def _forget_stale(self, fronts: dict[Front, Forward]) -> None:
+    async def _delete_stale_conntrack(self, fronts: dict[DnatFrontend, DnatTargets]) -> None:
         """Delete the conntrack entries that no longer match the DNAT rules in `fronts`.
 
         A failure grants no access, so it is only logged and the tunnels stay up.
@@ -189,42 +199,46 @@ class Gateway:
         conntrack = NetlinkConntrack(self._host)
         try:
             for protocol in PROTOCOLS:
-                await conntrack.delete(stale(await conntrack.read(protocol), self._fronts, fronts))
+                await conntrack.delete(
+                    stale_link_flows(await conntrack.read(protocol), self._fronts, fronts)
+                )
             self._fronts = fronts
-            self._forgetting.succeeded()
+            self._forgetting.record_success()
         except HostError as error:
-            self._forgetting.failed(str(error))
+            self._forgetting.record_failure(str(error))
 
-    async def _save(self, held: Held) -> None:
+    async def _save(self, held: GatewayCheckpoint) -> None:
         try:
             if held != self._saved:
                 await self._host.call(self._checkpoint.save, msgspec.json.encode(held))
             self._saved = held
-            self._saving.succeeded()
+            self._saving.record_success()
         except HostError as error:
-            self._saving.failed(str(error))
+            self._saving.record_failure(str(error))
             with suppress(HostError):  # an outdated file would undo newer rules
                 await self._host.call(self._checkpoint.save, b"")
 
-    async def _keep_sessions(self, links: list[ClusterLink]) -> None:
+    async def _reconcile_sessions(self, links: list[ClusterLink]) -> None:
         if not links:
-            await self._stop({*self._sessions})
+            await self._stop_sessions({*self._sessions})
             await wireguard.remove_devices(self._host)
         for link in links:
             name, status = device_name(link, self._node), link.status
             token_key = "" if status.peer else self._keys.get(link.spec.id, "")
-            tunnel = Tunnel(name, link.spec, status.gateway.term, self._keys[OWN_KEY], token_key)
+            tunnel = TunnelSettings(
+                name, link.spec, status.gateway.term, self._keys[OWN_KEY], token_key
+            )
             if name not in self._sessions or self._sessions[name][0].tunnel != tunnel:
-                await self._stop({name} & self._sessions.keys())
+                await self._stop_sessions({name} & self._sessions.keys())
                 changed = self._to_report.set
-                session = Session(
+                session = TunnelSession(
                     tunnel, self._host, self._clock, changed, connected=link.connected
                 )
                 self._sessions[name] = session, self._tasks.create_task(session.run(), name=name)
                 changed()
             self._sessions[name][0].ours = tuple(each.offer for each in status.exports)
 
-    async def _stop(self, names: set[str]) -> None:
+    async def _stop_sessions(self, names: set[str]) -> None:
         for name in names:
             _, task = self._sessions.pop(name)
             task.cancel()
@@ -238,13 +252,13 @@ class Gateway:
         while True:
             self._to_report.clear()
             try:
-                if self._mine():
+                if self._own_links():
                     await self._read_keys()
-                    await self._report()
-                self._reporting.succeeded()
+                    await self._report_link_status()
+                self._reporting.record_success()
             except (StatusError, UnavailableError) as error:
-                self._reporting.failed(f"the gateway cannot report: {error}")
-            await _pause(self._to_report)
+                self._reporting.record_failure(f"the gateway cannot report: {error}")
+            await _wait_for_wake(self._to_report)
 
     async def _read_keys(self) -> None:
         keys: dict[str, str] = {}
@@ -257,13 +271,13 @@ class Gateway:
             self._keys = keys
             self._to_program.set()
 
-    async def _report(self) -> None:
+    async def _report_link_status(self) -> None:
         beats = {}
-        for link in self._mine():
+        for link in self._own_links():
             session, _ = self._sessions.get(device_name(link, self._node), (None, None))
             if session and session.trouble.message is None:
                 beats[link.spec.id] = format_micro_time(self._clock.now())
-            if status := self._news(link, session):
+            if status := self._status_changes(link, session):
                 body = {"metadata": {"uid": link.metadata.uid}, "status": status}
                 name, data = link.metadata.name, msgspec.json.encode(body)
                 await self._api.patch(CLUSTER_LINK, name, data, subresource="status")
@@ -271,7 +285,7 @@ class Gateway:
             data = msgspec.json.encode({"metadata": {"annotations": beats}})
             await self._api.patch(kinds.LEASE, NAME, data, NAMESPACE)
 
-    def _news(self, link: ClusterLink, session: Session | None) -> dict[str, Any]:
+    def _status_changes(self, link: ClusterLink, session: TunnelSession | None) -> dict[str, Any]:
         """Return the fields of a ClusterLink's status, `report` and `peer`, that need an update."""
         if session is None:
             lacking = "" if OWN_KEY in self._keys else f"Secret {NAMESPACE}/{NAME} has no valid key"
@@ -293,7 +307,7 @@ class Gateway:
         return news
 
 
-async def _pause(wake: asyncio.Event) -> None:
+async def _wait_for_wake(wake: asyncio.Event) -> None:
     await asyncio.sleep(_SETTLE_S)
     with suppress(TimeoutError):
         async with asyncio.timeout(PERIOD_S):

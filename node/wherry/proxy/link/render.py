@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from wherry.api.families import IPV4
 from wherry.api.objects.cluster_link import FIRST_PORT, ClusterLink
 from wherry.proxy.address import parse_address
-from wherry.proxy.portal import Backend
+from wherry.proxy.portal import ServiceBackend
 from wherry.proxy.stale import Flow
 
 TABLE: Final = "inet wherry-link"
@@ -35,7 +35,7 @@ _CLAMP: Final = f"tcp flags syn tcp option maxseg size set {MTU - 40}"
 kernel never raises the value."""
 
 
-class Front(NamedTuple):
+class DnatFrontend(NamedTuple):
     """A destination that the link gateway translates by DNAT.
 
     `device` is the tunnel on which its packets arrive, or "" for traffic of the local cluster.
@@ -47,10 +47,10 @@ class Front(NamedTuple):
     port: int
 
 
-class Forward(NamedTuple):
-    """The DNAT targets of a `Front`; with `sticky`, the client's address selects the target."""
+class DnatTargets(NamedTuple):
+    """The DNAT targets of a `DnatFrontend`; with `sticky`, the client's address selects the target."""
 
-    backends: tuple[Backend, ...]
+    backends: tuple[ServiceBackend, ...]
     sticky: bool = False
 
 
@@ -62,31 +62,37 @@ def device_name(link: ClusterLink, node: str) -> str:
     return f"wherry-{hashlib.sha256(f'{link.metadata.uid} {node}'.encode()).hexdigest()[:8]}"
 
 
-def forwards(links: Sequence[ClusterLink], node: str, address: str) -> dict[Front, Forward]:
+def dnat_mappings(
+    links: Sequence[ClusterLink], node: str, address: str
+) -> dict[DnatFrontend, DnatTargets]:
     """Return the link gateway's DNAT mappings for exported and imported Services.
 
     `address` is the gateway's own address in the pod network.
     """
-    found: dict[Front, Forward] = {}
+    found: dict[DnatFrontend, DnatTargets] = {}
     for link in (each for each in links if each.spec.invitation is None):
         own, peer = link.spec.tunnel_addresses()
         for export in link.status.exports:
             offer = export.offer
-            pods = tuple(Backend(*each) for each in export.backends if parse_address(each[0], IPV4))
-            front = Front(device_name(link, node), own, offer.protocol.lower(), offer.link_port)
-            found[front] = Forward(pods, bool(offer.affinity_seconds))
+            pods = tuple(
+                ServiceBackend(*each) for each in export.backends if parse_address(each[0], IPV4)
+            )
+            front = DnatFrontend(
+                device_name(link, node), own, offer.protocol.lower(), offer.link_port
+            )
+            found[front] = DnatTargets(pods, bool(offer.affinity_seconds))
         for each in link.status.imports:
-            far, protocol = Backend(peer, each.link_port), each.protocol.lower()
-            found[Front("", address, protocol, each.gateway_port)] = Forward((far,))
+            far, protocol = ServiceBackend(peer, each.link_port), each.protocol.lower()
+            found[DnatFrontend("", address, protocol, each.gateway_port)] = DnatTargets((far,))
             if each.address and link.connected:
-                front = Front("", each.address, protocol, each.port)
-                others = found.get(front, Forward(())).backends
-                found[front] = Forward((*others, far), each.sticky)
+                front = DnatFrontend("", each.address, protocol, each.port)
+                others = found.get(front, DnatTargets(())).backends
+                found[front] = DnatTargets((*others, far), each.sticky)
     return found
 
 
 def render(
-    links: Sequence[ClusterLink], node: str, fronts: Mapping[Front, Forward], uid: int
+    links: Sequence[ClusterLink], node: str, fronts: Mapping[DnatFrontend, DnatTargets], uid: int
 ) -> str:
     """Return the `nft` script for the link gateway's table.
 
@@ -95,9 +101,9 @@ def render(
     devices = {device_name(link, node): link for link in links}
     names = ", ".join(f'"{name}"' for name in devices)
     chains = {
-        "services": [_dnat(front, each) for front, each in fronts.items() if each.backends],
-        **{f"from-{name}": [*_from(name, link, fronts)] for name, link in devices.items()},
-        **{f"to-{name}": [*_to(link, uid)] for name, link in devices.items()},
+        "services": [_dnat_rule(front, each) for front, each in fronts.items() if each.backends],
+        **{f"from-{name}": [*_inbound_rules(name, link, fronts)] for name, link in devices.items()},
+        **{f"to-{name}": [*_outbound_rules(link, uid)] for name, link in devices.items()},
         "enter": [
             "type filter hook prerouting priority -150",
             *(f'iifname "{name}" goto from-{name}' for name in devices),
@@ -121,7 +127,7 @@ def render(
     return "\n".join((f"table {TABLE} {{", *lines, "}", ""))
 
 
-def _dnat(front: Front, forward: Forward) -> str:
+def _dnat_rule(front: DnatFrontend, forward: DnatTargets) -> str:
     entering = f'iifname "{front.device}" ' if front.device else ""
     match = f"{entering}ip daddr {front.address} {front.protocol} dport {front.port}"
     if len(forward.backends) == 1:
@@ -132,24 +138,28 @@ def _dnat(front: Front, forward: Forward) -> str:
     return f"{match} dnat ip addr . port to {pick} map {{ {among} }}"
 
 
-def _from(device: str, link: ClusterLink, fronts: Mapping[Front, Forward]) -> Iterator[str]:
+def _inbound_rules(
+    device: str, link: ClusterLink, fronts: Mapping[DnatFrontend, DnatTargets]
+) -> Iterator[str]:
     own, _ = link.spec.tunnel_addresses()
     yield from ("meta nfproto != ipv4 drop", f"ip daddr != {own} drop", _CLAMP)
     yield from ("ct direction reply accept", "meta l4proto icmp ct state related accept")
     if link.spec.listen_port:
         yield f"tcp dport {EXCHANGE_PORT} accept"
     exported = [front for front in fronts if front.device == device]
-    yield from _accept("", [front for front in exported if fronts[front].backends])
-    yield from _accept("ct status dnat ", exported)  # pods that terminate finish their requests
+    yield from _accept_rules("", [front for front in exported if fronts[front].backends])
+    yield from _accept_rules(
+        "ct status dnat ", exported
+    )  # pods that terminate finish their requests
     yield "drop"
 
 
-def _accept(condition: str, fronts: Sequence[Front]) -> Iterator[str]:
+def _accept_rules(condition: str, fronts: Sequence[DnatFrontend]) -> Iterator[str]:
     if ports := ", ".join(f"{each.protocol} . {each.port}" for each in fronts):
         yield f"{condition}meta l4proto . th dport {{ {ports} }} accept"
 
 
-def _to(link: ClusterLink, uid: int) -> Iterator[str]:
+def _outbound_rules(link: ClusterLink, uid: int) -> Iterator[str]:
     own, _ = link.spec.tunnel_addresses()
     yield from (_CLAMP, "ct state established,related accept")
     yield f"ct status dnat meta l4proto {{ tcp, udp, sctp }} th dport >= {FIRST_PORT} accept"
@@ -157,14 +167,16 @@ def _to(link: ClusterLink, uid: int) -> Iterator[str]:
     yield "drop"
 
 
-def stale(
-    flows: Iterable[Flow], old: Mapping[Front, Forward], new: Mapping[Front, Forward]
+def stale_link_flows(
+    flows: Iterable[Flow],
+    old: Mapping[DnatFrontend, DnatTargets],
+    new: Mapping[DnatFrontend, DnatTargets],
 ) -> list[Flow]:
     """Return the conntrack `flows` to a link gateway's DNAT address whose target is gone.
 
     `old` and `new` are the DNAT mappings; `wherry.proxy.stale` explains why such flows linger.
     """
-    allowed = {front[1:]: new.get(front, Forward(())).backends for front in (*old, *new)}
+    allowed = {front[1:]: new.get(front, DnatTargets(())).backends for front in (*old, *new)}
     return [
         flow
         for flow in flows

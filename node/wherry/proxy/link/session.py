@@ -1,7 +1,7 @@
 """Runs one WireGuard tunnel to a linked cluster, and exchanges exported Services through it.
 
 Every two seconds the dialing side connects to the listening side through the tunnel, sends a
-`Message` and reads one. That carries the exports both ways, keeps a router's NAT entry alive, and
+`GatewayMessage` and reads one. That carries the exports both ways, keeps a router's NAT entry alive, and
 shows both sides that the path works. When answers stop, the dialer tries the peer's endpoints in
 turn.
 
@@ -35,7 +35,7 @@ from wherry.api.clock import Clock
 from wherry.api.objects import View
 from wherry.api.objects.cluster_link import Key, LinkSpec, Offer, Offers
 from wherry.host.thread import HostError, HostThread
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 from wherry.proxy.link import wireguard
 from wherry.proxy.link.render import EXCHANGE_PORT
 
@@ -50,7 +50,7 @@ _PAUSE_S: Final = 0.5
 """Between two messages that a listener reads: bounds what a peer can make it do."""
 
 
-class Message(View, frozen=True, kw_only=True):
+class GatewayMessage(View, frozen=True, kw_only=True):
     """A message between the gateways of two linked clusters, with the sender's exports.
 
     `have` is the digest of the receiver's offers as the sender knows them. `offers` is None if the
@@ -70,8 +70,8 @@ def digest(offers: Sequence[Offer] | None) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Tunnel:
-    """The settings of a link's WireGuard tunnel; any change restarts its `Session`.
+class TunnelSettings:
+    """The settings of a link's WireGuard tunnel; any change restarts its `TunnelSession`.
 
     `token_key`, the one-time key of the token, is "" once the gateway's own key has worked.
     """
@@ -82,7 +82,7 @@ class Tunnel:
     private_key: str = field(repr=False)
     token_key: str = field(repr=False)
 
-    def config(self, private_key: str, endpoint: str = "") -> str:
+    def wireguard_config(self, private_key: str, endpoint: str = "") -> str:
         """Return the tunnel's WireGuard configuration, in the format of wg(8)."""
         spec = self.spec
         peer_key = spec.invitation.public_key if spec.invitation else spec.peer_public_key
@@ -93,12 +93,12 @@ class Tunnel:
         return "\n".join([*lines, f"Endpoint = {endpoint}" if endpoint else "", ""])
 
 
-def _public(private_key: str) -> str:
+def _derive_public_key(private_key: str) -> str:
     key = X25519PrivateKey.from_private_bytes(b64decode(private_key))
     return b64encode(key.public_key().public_bytes_raw()).decode()
 
 
-class Session:
+class TunnelSession:
     """Keeps a link's WireGuard tunnel up, and exchanges exported Services with the peer.
 
     The gateway sets `ours`, and reads the other attributes when `changed` is called.
@@ -113,7 +113,7 @@ class Session:
 
     def __init__(
         self,
-        tunnel: Tunnel,
+        tunnel: TunnelSettings,
         host: HostThread,
         clock: Clock,
         changed: Callable[[], None],
@@ -124,12 +124,12 @@ class Session:
         self.ours: tuple[Offer, ...] = ()
         self.theirs: tuple[Offer, ...] | None = None
         self.claimed_key = ""
-        self.trouble = Trouble(log, f"{tunnel.device} is up again")
-        self.refusal = Trouble(log, f"{tunnel.device}: the peer's messages are valid again")
+        self.trouble = FailureLogger(log, f"{tunnel.device} is up again")
+        self.refusal = FailureLogger(log, f"{tunnel.device}: the peer's messages are valid again")
         self._host = host
         self._clock = clock
         self._changed = changed
-        self._public_key = _public(tunnel.private_key)
+        self._public_key = _derive_public_key(tunnel.private_key)
         self._heard_s = clock.monotonic() if connected else -math.inf
         self._peer_has = ""
         self._peer_term = 0
@@ -138,9 +138,9 @@ class Session:
     @property
     def connected(self) -> bool:
         """Tell whether the tunnel works, and the peer sent a message within the last 15 s."""
-        return self._silent_s() < SILENCE_S and self.trouble.message is None
+        return self._seconds_since_heard() < SILENCE_S and self.trouble.message is None
 
-    def _silent_s(self) -> float:
+    def _seconds_since_heard(self) -> float:
         return self._clock.monotonic() - self._heard_s
 
     async def run(self) -> None:
@@ -153,21 +153,25 @@ class Session:
             try:
                 existed = await wireguard.ensure_device(self._host, tunnel.device, own)
                 self._index = await wireguard.index_of(self._host, tunnel.device)
-                await (self._listen() if tunnel.spec.listen_port else self._dial(adopt=existed))
+                await (
+                    self._listen() if tunnel.spec.listen_port else self._poll_peer(adopt=existed)
+                )
                 await wireguard.configure(self._host, tunnel.device, "[Interface]\n", reset=True)
             except (HostError, OSError) as error:
-                self.trouble.failed(str(error))
+                self.trouble.record_failure(str(error))
                 self._changed()
                 await asyncio.sleep(PERIOD_S)
             else:
-                self.trouble.failed("the peer is connected to a newer gateway of this cluster")
+                self.trouble.record_failure(
+                    "the peer is connected to a newer gateway of this cluster"
+                )
                 return
 
     async def _check_device(self) -> None:
         if await wireguard.index_of(self._host, self.tunnel.device) != self._index:
             raise HostError(f"the device {self.tunnel.device} is gone")
 
-    async def _socket(self) -> socket.socket:
+    async def _open_tunnel_socket(self) -> socket.socket:
         """Return a TCP socket bound to the WireGuard device, so that pods cannot reach it.
 
         Pods can send to every address of their node.
@@ -183,12 +187,12 @@ class Session:
 
     async def _listen(self) -> None:
         tunnel, loop = self.tunnel, asyncio.get_running_loop()
-        config = tunnel.config(tunnel.private_key)
+        config = tunnel.wireguard_config(tunnel.private_key)
         await wireguard.configure(self._host, tunnel.device, config, reset=False)
-        with await self._socket() as server:
+        with await self._open_tunnel_socket() as server:
             server.bind((tunnel.spec.tunnel_addresses()[0], EXCHANGE_PORT))
             server.listen(4)
-            self.trouble.succeeded()
+            self.trouble.record_success()
             while True:
                 await self._check_device()
                 try:
@@ -196,24 +200,24 @@ class Session:
                         client, _ = await loop.sock_accept(server)
                     with client:
                         async with asyncio.timeout(SILENCE_S):
-                            if message := await self._read(client):
-                                await _write(client, self._answer(message))
+                            if message := await self._read_message(client):
+                                await _write_message(client, self._reply_to_peer(message))
                 except OSError as error:
                     log.debug("%s: %r", tunnel.device, error)
                 await asyncio.sleep(_PAUSE_S)
 
-    def _answer(self, message: Message) -> Message:
+    def _reply_to_peer(self, message: GatewayMessage) -> GatewayMessage:
         if self.tunnel.spec.invitation:
             self.claimed_key = self.claimed_key or message.public_key
             self._changed()
-            return Message(public_key=self._public_key)
+            return GatewayMessage(public_key=self._public_key)
         if self.connected and message.term < self._peer_term:
-            return Message(public_key=self._public_key, superseded=True)
+            return GatewayMessage(public_key=self._public_key, superseded=True)
         self._peer_term = message.term
-        self._hear(message)
-        return self._message()
+        self._handle_peer_message(message)
+        return self._build_message()
 
-    async def _dial(self, *, adopt: bool) -> None:
+    async def _poll_peer(self, *, adopt: bool) -> None:
         """Poll the peer for its exports; return once it says that this gateway is superseded.
 
         With `adopt`, the existing device's configuration is tried first.
@@ -223,28 +227,28 @@ class Session:
         ways = cycle([(key, endpoint) for endpoint in tunnel.spec.endpoints for key in keys])
         # A device that is there may work: a restart of the proxy must not interrupt it.
         key, endpoint, worked = tunnel.private_key, "", adopt and not tunnel.token_key
-        self.trouble.succeeded()
+        self.trouble.record_success()
         while True:
             await self._check_device()
-            if not worked or self._silent_s() > _REDIAL_S:
+            if not worked or self._seconds_since_heard() > _REDIAL_S:
                 # A peer that has restarted needs only a new handshake.
                 key, endpoint = (key, endpoint) if worked and endpoint else next(ways)
                 worked = False
-                if not await self._turn_to(key, endpoint):
+                if not await self._switch_peer_endpoint(key, endpoint):
                     continue
             own = key == tunnel.private_key
-            reply = await self._ask(
-                self._message() if own else Message(public_key=self._public_key)
+            reply = await self._exchange_message(
+                self._build_message() if own else GatewayMessage(public_key=self._public_key)
             )
             if reply and own:
                 if reply.superseded:
                     return
-                self._hear(reply)
+                self._handle_peer_message(reply)
                 worked = True
             await asyncio.sleep(PERIOD_S if reply else _PAUSE_S)
 
-    async def _turn_to(self, key: str, endpoint: str) -> bool:
-        config = self.tunnel.config(key, endpoint)
+    async def _switch_peer_endpoint(self, key: str, endpoint: str) -> bool:
+        config = self.tunnel.wireguard_config(key, endpoint)
         try:
             await wireguard.configure(self._host, self.tunnel.device, config, reset=True)
         except HostError as error:  # such as a name that does not resolve; the next may
@@ -253,28 +257,28 @@ class Session:
             return False
         return True
 
-    async def _ask(self, message: Message) -> Message | None:
+    async def _exchange_message(self, message: GatewayMessage) -> GatewayMessage | None:
         peer = self.tunnel.spec.tunnel_addresses()[1]
-        with await self._socket() as server:
+        with await self._open_tunnel_socket() as server:
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     await asyncio.get_running_loop().sock_connect(server, (peer, EXCHANGE_PORT))
                 async with asyncio.timeout(SILENCE_S):
-                    await _write(server, message)
-                    return await self._read(server)
+                    await _write_message(server, message)
+                    return await self._read_message(server)
             except OSError as error:
                 log.debug("%s: %r", self.tunnel.device, error)
                 return None
 
-    def _message(self) -> Message:
-        return Message(
+    def _build_message(self) -> GatewayMessage:
+        return GatewayMessage(
             public_key=self._public_key,
             term=self.tunnel.term,
             have=digest(self.theirs),
             offers=None if self._peer_has == digest(self.ours) else self.ours,
         )
 
-    def _hear(self, message: Message) -> None:
+    def _handle_peer_message(self, message: GatewayMessage) -> None:
         before = self.connected, self.theirs
         self._heard_s, self._peer_has = self._clock.monotonic(), message.have
         if message.offers is not None:
@@ -282,7 +286,7 @@ class Session:
         if before != (self.connected, self.theirs):
             self._changed()
 
-    async def _read(self, connection: socket.socket) -> Message | None:
+    async def _read_message(self, connection: socket.socket) -> GatewayMessage | None:
         data = bytearray()
         while len(data) <= MAX_BYTES:
             if not (part := await asyncio.get_running_loop().sock_recv(connection, 1 << 16)):
@@ -291,22 +295,22 @@ class Session:
         message = decode(bytes(data))
         if isinstance(message, str):
             if data:
-                self.refusal.failed(f"the peer's message is refused: {message}")
+                self.refusal.record_failure(f"the peer's message is refused: {message}")
             return None
-        self.refusal.succeeded()
+        self.refusal.record_success()
         return message
 
 
-def decode(data: bytes) -> Message | str:
+def decode(data: bytes) -> GatewayMessage | str:
     """Parse a peer gateway's message; return a printable error text if it is invalid."""
     if len(data) > MAX_BYTES:
         return f"it has more than {MAX_BYTES} bytes"
     try:
-        return msgspec.json.decode(data, type=Message)
+        return msgspec.json.decode(data, type=GatewayMessage)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         return ascii(str(error)[:300])[1:-1]
 
 
-async def _write(connection: socket.socket, message: Message) -> None:
+async def _write_message(connection: socket.socket, message: GatewayMessage) -> None:
     await asyncio.get_running_loop().sock_sendall(connection, msgspec.json.encode(message))
     connection.shutdown(socket.SHUT_WR)

@@ -16,7 +16,7 @@ from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.host.addresses import addresses
-from wherry.host.nft import NftCommand, removal
+from wherry.host.nft import NftCommand, delete_table_script
 from wherry.host.thread import HostError, HostThread
 from wherry.proxy.link.render import DEVICES, MTU, TABLE
 
@@ -31,13 +31,13 @@ async def ensure_device(host: HostThread, name: str, address: str) -> bool:
     if not shutil.which("wg"):
         raise HostError("the program wg is missing: install wireguard-tools")
     existed = bool(await index_of(host, name))
-    if not existed and not await _netlink(host, lambda route: _add(route, name)):
+    if not existed and not await _with_netlink(host, lambda route: _add_kernel_device(route, name)):
         if not shutil.which("wireguard-go"):
             raise HostError(
                 "this kernel has no WireGuard: load its module, or install wireguard-go"
             )
         await host.run([*_USERSPACE, name])
-    await _netlink(host, lambda route: _configure(route, name, address))
+    await _with_netlink(host, lambda route: _set_address_and_up(route, name, address))
     return existed
 
 
@@ -63,25 +63,25 @@ async def remove_devices(host: HostThread, keep: Collection[str] = ()) -> None:
     """Delete the links' WireGuard devices except `keep`, with their addresses and routes."""
     for index, name in await host.call(socket.if_nameindex):
         if re.fullmatch(DEVICES, name) and name not in keep:
-            await _netlink(host, lambda route, index=index: route.link("del", index=index))  # type: ignore[misc]
+            await _with_netlink(host, lambda route, index=index: route.link("del", index=index))  # type: ignore[misc]
 
 
 async def remove_all(host: HostThread) -> None:
     """Delete all the links' WireGuard devices, and then the nftables table that guards them."""
     await remove_devices(host)
     if shutil.which("nft"):
-        await NftCommand(host).apply(removal(TABLE))
+        await NftCommand(host).apply(delete_table_script(TABLE))
 
 
-async def address_in(host: HostThread, cidr: str) -> str:
+async def own_address_in_cidr(host: HostThread, cidr: str) -> str:
     """Return an address that this host has in the pod network."""
-    found = await _netlink(host, lambda route: addresses(route, 4))
+    found = await _with_netlink(host, lambda route: addresses(route, 4))
     if inside := [each.ip for _, each in found if each.ip in ip_network(cidr)]:
         return str(max(inside, key=int))  # the bridge's, which every backend of the overlay has
     raise HostError(f"this node has no address in the pod network {cidr}")
 
 
-async def _netlink(host: HostThread, function: Callable[[Any], R]) -> R:
+async def _with_netlink(host: HostThread, function: Callable[[Any], R]) -> R:
     def call() -> R:
         try:
             with IPRoute() as route:
@@ -92,7 +92,7 @@ async def _netlink(host: HostThread, function: Callable[[Any], R]) -> R:
     return await host.call(call)
 
 
-def _add(route: Any, name: str) -> bool:
+def _add_kernel_device(route: Any, name: str) -> bool:
     try:
         route.link("add", ifname=name, kind="wireguard")
     except NetlinkError as error:
@@ -102,7 +102,7 @@ def _add(route: Any, name: str) -> bool:
     return True
 
 
-def _configure(route: Any, name: str, address: str) -> None:
+def _set_address_and_up(route: Any, name: str, address: str) -> None:
     index = socket.if_nametoindex(name)
     route.addr("replace", index=index, address=address, prefixlen=30)
     route.link("set", index=index, mtu=MTU, state="up")

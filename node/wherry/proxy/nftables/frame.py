@@ -6,8 +6,8 @@ first packet of a connection takes the same time with any number of Services.
 
 from typing import Final
 
-from wherry.proxy.config import Facts
-from wherry.proxy.nftables.table import Table
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.nftables.table import NftTable
 
 _MARK: Final = "0x00004000"
 MARK_MASQ: Final = f"meta mark set meta mark | {_MARK}"
@@ -25,20 +25,20 @@ _HOOKS: Final = {
 """Base chains, named TYPE-HOOK: their priority, and the chains that they jump to."""
 
 
-def keywords(facts: Facts) -> tuple[str, str]:
+def family_keywords(facts: RuleSettings) -> tuple[str, str]:
     """Return the `nft` keywords of the IP family: `ip`, `ipv4_addr` or `ip6`, `ipv6_addr`."""
-    return ("ip", "ipv4_addr") if facts.ipv4 else ("ip6", "ipv6_addr")
+    return ("ip", "ipv4_addr") if facts.is_ipv4 else ("ip6", "ipv6_addr")
 
 
-def printed(cidr: str) -> str:
+def format_cidr(cidr: str) -> str:
     """Return a range as `nft` prints it: a single address has no prefix length."""
     return cidr.removesuffix("/128" if ":" in cidr else "/32")
 
 
-def frame(facts: Facts) -> Table:
+def build_base_table(facts: RuleSettings) -> NftTable:
     """Return the nftables table `kube-proxy` with its base chains and maps, and no Services."""
-    ip, address = keywords(facts)
-    table = Table(_lookups(ip, facts))
+    ip, address = family_keywords(facts)
+    table = NftTable(_map_lookup_chains(ip, facts))
     for name, (priority, targets) in _HOOKS.items():
         kind, hook = name.split("-")[:2]
         jump = "ct state new jump" if kind == "filter" else "jump"
@@ -54,11 +54,11 @@ def frame(facts: Facts) -> Table:
     return table
 
 
-def _lookups(ip: str, facts: Facts) -> dict[str, tuple[str, ...]]:
+def _map_lookup_chains(ip: str, facts: RuleSettings) -> dict[str, tuple[str, ...]]:
     ranges = facts.node_port_ranges
     node_ports = [
-        f"{ip} daddr {printed(cidr)} fib daddr type local {_PORT}"
-        for cidr in ([f"!= {facts.loopback}"] if ranges is None else ranges)
+        f"{ip} daddr {format_cidr(cidr)} fib daddr type local {_PORT}"
+        for cidr in ([f"!= {facts.loopback_cidr}"] if ranges is None else ranges)
     ]
     destination = f"{ip} daddr . {_PORT}"
     # A load balancer's address may be a node's, and so also that of a hostNetwork endpoint.
@@ -66,7 +66,7 @@ def _lookups(ip: str, facts: Facts) -> dict[str, tuple[str, ...]]:
     # Host ports set route_localnet, by which pods could reach 127.0.0.1 (CVE-2020-8558).
     localnet = (translated, "ip saddr != 127.0.0.0/8 ip daddr 127.0.0.0/8 drop")
     return {
-        "localnet-check": localnet if facts.ipv4 else (),
+        "localnet-check": localnet if facts.is_ipv4 else (),
         "firewall-check": (f"{destination} vmap @firewall-ips",),
         "services": (
             f"{destination} vmap @service-ips",

@@ -3,12 +3,12 @@
 import logging
 from collections.abc import Sequence
 
-from wherry.host.nft import Nft, removal
+from wherry.host.nft import Nft, delete_table_script
 from wherry.host.thread import HostError
-from wherry.proxy.config import Facts
-from wherry.proxy.nftables.render import Shared, render
-from wherry.proxy.nftables.table import Table, diff, parse
-from wherry.proxy.portal import Portal
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.nftables.render import SharedChains, render
+from wherry.proxy.nftables.table import NftTable, diff, parse
+from wherry.proxy.portal import ServicePortal
 
 log = logging.getLogger(__name__)
 
@@ -22,11 +22,11 @@ class NftablesProxier:
     def __init__(self, nft: Nft, *, ipv6: bool = False) -> None:
         self._nft = nft
         self._table = "ip6 kube-proxy" if ipv6 else "ip kube-proxy"
-        self._shared = Shared()
+        self._shared = SharedChains()
 
-    async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
+    async def sync(self, portals: Sequence[ServicePortal], facts: RuleSettings) -> None:
         """Read the nftables table back, and repair it to match all Service ports."""
-        self._shared = Shared().including(portals)
+        self._shared = SharedChains().with_ports(portals)
         desired = render(portals, self._shared, facts)
         listing = await self._nft.read(self._table, numeric=True)
         try:
@@ -37,20 +37,24 @@ class NftablesProxier:
             if not listing:
                 raise
             log.warning("replacing table %s, which cannot be repaired: %.300s", self._table, error)
-            await self._nft.apply(removal(self._table) + diff(self._table, desired, Table()))
+            await self._nft.apply(
+                delete_table_script(self._table) + diff(self._table, desired, NftTable())
+            )
 
-    async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
+    async def update(
+        self, old: Sequence[ServicePortal], new: Sequence[ServicePortal], facts: RuleSettings
+    ) -> None:
         """Replace the rules of the Service ports `old` by those of `new`, writing differences."""
         before = render(old, self._shared, facts)
-        self._shared = self._shared.including(new)
+        self._shared = self._shared.with_ports(new)
         await self._write(render(new, self._shared, facts), before)
 
     async def cleanup(self) -> bool:
         """Delete the nftables table `kube-proxy`; return whether it existed."""
         if found := await self._nft.read(self._table, elements=False):
-            await self._nft.apply(removal(self._table))
+            await self._nft.apply(delete_table_script(self._table))
         return bool(found)
 
-    async def _write(self, desired: Table, actual: Table) -> None:
+    async def _write(self, desired: NftTable, actual: NftTable) -> None:
         if script := diff(self._table, desired, actual):
             await self._nft.apply(script)

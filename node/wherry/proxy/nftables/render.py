@@ -22,16 +22,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.proxy.config import Facts
-from wherry.proxy.nftables.frame import MARK_MASQ, frame, keywords, printed
-from wherry.proxy.nftables.table import Table
-from wherry.proxy.portal import PROTOCOL_NUMBERS, Backend, Portal
+from wherry.proxy.config import RuleSettings
+from wherry.proxy.nftables.frame import MARK_MASQ, build_base_table, family_keywords, format_cidr
+from wherry.proxy.nftables.table import NftTable
+from wherry.proxy.portal import PROTOCOL_NUMBERS, ServiceBackend, ServicePortal
 
 _LONGEST_NAME: Final = 240
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class SharedChains:
     """The nftables chains and hairpin addresses that Service ports share; unused ones are harmless.
 
     Attributes:
@@ -42,30 +42,31 @@ class Shared:
     spreads: frozenset[tuple[str, int]] = frozenset()
     hairpins: frozenset[str] = frozenset()
 
-    def including(self, portals: Sequence[Portal]) -> "Shared":
+    def with_ports(self, portals: Sequence[ServicePortal]) -> "SharedChains":
         """Return a copy that also has the shared chains and addresses that `portals` need."""
-        return Shared(
-            self.spreads | {(p.protocol, len(p.inner)) for p in portals if _is_plain(p)},
+        return SharedChains(
+            self.spreads
+            | {(p.protocol, len(p.internal_endpoints)) for p in portals if _is_cluster_ip_only(p)},
             self.hairpins | {address for portal in portals for address in portal.hairpins},
         )
 
 
-def render(portals: Iterable[Portal], shared: Shared, facts: Facts) -> Table:
+def render(portals: Iterable[ServicePortal], shared: SharedChains, facts: RuleSettings) -> NftTable:
     """Return the nftables table for the Service ports in `portals`.
 
-    `shared` must cover these ports; see `Shared.including`.
+    `shared` must cover these ports; see `SharedChains.with_ports`.
     """
-    builder = _Builder(facts)
-    builder.add_shared(shared)
+    builder = _TableBuilder(facts)
+    builder.add_shared_chains(shared)
     for portal in portals:
-        if _is_plain(portal):
-            builder.add_plain(portal)
+        if _is_cluster_ip_only(portal):
+            builder.add_cluster_ip_only(portal)
         else:
             builder.add_with_chains(portal)
     return builder.table
 
 
-def chain_suffix(portal: Portal, backend: Backend | None = None) -> str:
+def chain_suffix(portal: ServicePortal, backend: ServiceBackend | None = None) -> str:
     """Return kube-proxy's name of a Service port or endpoint: `ULMVA6XW-ns1/svc1/tcp/p80`."""
     service, _, port = portal.name.partition(":")
     name = f"{service}/{portal.protocol}/{port}"
@@ -75,21 +76,21 @@ def chain_suffix(portal: Portal, backend: Backend | None = None) -> str:
     return f"{digest}-{name}"[:_LONGEST_NAME]
 
 
-def _is_plain(portal: Portal) -> bool:
-    return bool(portal.inner) and not portal.external and not portal.affinity_s
+def _is_cluster_ip_only(portal: ServicePortal) -> bool:
+    return bool(portal.internal_endpoints) and not portal.is_external and not portal.affinity_s
 
 
-class _Builder:
+class _TableBuilder:
     """Builds the nftables table `kube-proxy`, one Service port at a time."""
 
-    def __init__(self, facts: Facts) -> None:
-        self.table = frame(facts)
+    def __init__(self, facts: RuleSettings) -> None:
+        self.table = build_base_table(facts)
         self._chains, self._elements = self.table.chains, self.table.elements
-        self._ip, self._address_type = keywords(facts)
+        self._ip, self._address_type = family_keywords(facts)
         self._pods = facts.cluster_cidr
         self._masquerade = [f"{self._ip} saddr != {self._pods} {MARK_MASQ}"] if self._pods else []
 
-    def add_shared(self, shared: Shared) -> None:
+    def add_shared_chains(self, shared: SharedChains) -> None:
         """Add the hairpin set's elements, and the DNAT chains and maps that Service ports share."""
         ip = self._ip
         self._elements["hairpin-connections"].update(f"{a} . {a}" for a in shared.hairpins)
@@ -100,40 +101,58 @@ class _Builder:
             dnat = f"dnat {ip} to {key} map @endpoints-{name}"
             self._chains[f"service-{name}"] = (*self._masquerade, dnat)
 
-    def add_plain(self, portal: Portal) -> None:
+    def add_cluster_ip_only(self, portal: ServicePortal) -> None:
         """Add a Service port with only a cluster IP and no affinity, which uses a shared chain."""
-        name, key = f"{portal.protocol}-{len(portal.inner)}", f"{portal.cluster_ip} . {portal.port}"
-        self._lead("service-ips", portal, [portal.cluster_ip], f"goto service-{name}")
+        name, key = (
+            f"{portal.protocol}-{len(portal.internal_endpoints)}",
+            f"{portal.cluster_ip} . {portal.port}",
+        )
+        self._add_address_verdicts(
+            "service-ips", portal, [portal.cluster_ip], f"goto service-{name}"
+        )
         self._elements[f"endpoints-{name}"].update(
-            [f"{key} . {n} : {address} . {port}" for n, (address, port) in enumerate(portal.inner)]
+            [
+                f"{key} . {n} : {address} . {port}"
+                for n, (address, port) in enumerate(portal.internal_endpoints)
+            ]
         )
 
-    def add_with_chains(self, portal: Portal) -> None:
+    def add_with_chains(self, portal: ServicePortal) -> None:
         """Add a Service port that is external, has affinity or lacks endpoints, with own chains."""
         name = chain_suffix(portal)
-        if portal.uses_cluster:
-            self._chains[f"service-{name}"] = tuple(self._spread(portal, portal.cluster))
-        if portal.uses_local:
-            self._chains[f"local-{name}"] = tuple(self._spread(portal, portal.local))
+        if portal.uses_cluster_endpoints:
+            self._chains[f"service-{name}"] = tuple(self._balancing_rules(portal, portal.cluster))
+        if portal.uses_local_endpoints:
+            self._chains[f"local-{name}"] = tuple(self._balancing_rules(portal, portal.local))
         refusal = "drop" if portal.cluster else "goto reject-chain"
-        if portal.inner:
+        if portal.internal_endpoints:
             policy = "local" if portal.internal_local else "service"
-            self._lead("service-ips", portal, [portal.cluster_ip], f"goto {policy}-{name}")
+            self._add_address_verdicts(
+                "service-ips", portal, [portal.cluster_ip], f"goto {policy}-{name}"
+            )
         else:
-            self._lead("no-endpoint-services", portal, [portal.cluster_ip], refusal)
-        if portal.external and portal.cluster:
-            self._chains[f"external-{name}"] = tuple(self._external_policy(portal, name))
-            self._lead("service-ips", portal, portal.outer_ips, f"goto external-{name}")
-            self._lead_node_port("service-nodeports", portal, f"goto external-{name}")
-        if not portal.outer:
-            self._lead("no-endpoint-services", portal, portal.outer_ips, refusal)
-            self._lead_node_port("no-endpoint-nodeports", portal, refusal)
+            self._add_address_verdicts("no-endpoint-services", portal, [portal.cluster_ip], refusal)
+        if portal.is_external and portal.cluster:
+            self._chains[f"external-{name}"] = tuple(self._external_policy_rules(portal, name))
+            self._add_address_verdicts(
+                "service-ips", portal, portal.external_and_lb_ips, f"goto external-{name}"
+            )
+            self._add_node_port_verdict("service-nodeports", portal, f"goto external-{name}")
+        if not portal.external_endpoints:
+            self._add_address_verdicts(
+                "no-endpoint-services", portal, portal.external_and_lb_ips, refusal
+            )
+            self._add_node_port_verdict("no-endpoint-nodeports", portal, refusal)
         if portal.balancer_ips and portal.source_ranges is not None:
-            allowed = (f"{self._ip} saddr {printed(cidr)} return" for cidr in portal.source_ranges)
+            allowed = (
+                f"{self._ip} saddr {format_cidr(cidr)} return" for cidr in portal.source_ranges
+            )
             self._chains[f"firewall-{name}"] = (*allowed, "drop")
-            self._lead("firewall-ips", portal, portal.balancer_ips, f"goto firewall-{name}")
+            self._add_address_verdicts(
+                "firewall-ips", portal, portal.balancer_ips, f"goto firewall-{name}"
+            )
 
-    def _external_policy(self, portal: Portal, name: str) -> Iterable[str]:
+    def _external_policy_rules(self, portal: ServicePortal, name: str) -> Iterable[str]:
         if not portal.external_local:
             yield f"{MARK_MASQ} goto service-{name}"
             return
@@ -144,48 +163,52 @@ class _Builder:
         if portal.local:
             yield f"goto local-{name}"
 
-    def _spread(self, portal: Portal, backends: Sequence[Backend]) -> Iterable[str]:
+    def _balancing_rules(
+        self, portal: ServicePortal, backends: Sequence[ServiceBackend]
+    ) -> Iterable[str]:
         """Yield the rules that DNAT to one of `backends` at random, or by session affinity."""
         ip, chance = self._ip, f"numgen random mod {len(backends)}"
         yield from (f"{ip} daddr {portal.cluster_ip} {rule}" for rule in self._masquerade)
         if portal.affinity_s:
-            names = [self._endpoint(portal, backend) for backend in backends]
+            names = [self._add_endpoint_chain(portal, backend) for backend in backends]
             yield from (f"{ip} saddr @affinity-{name} goto endpoint-{name}" for name in names)
-            yield f"{chance} vmap {_numbered(f'goto endpoint-{name}' for name in names)}"
+            yield f"{chance} vmap {_numbered_map(f'goto endpoint-{name}' for name in names)}"
         else:
-            ends = _numbered(f"{address} . {port}" for address, port in backends)
-            yield f"{_only(portal.protocol)} dnat {ip} to {chance} map {ends}"
+            ends = _numbered_map(f"{address} . {port}" for address, port in backends)
+            yield f"{_protocol_match(portal.protocol)} dnat {ip} to {chance} map {ends}"
 
-    def _endpoint(self, portal: Portal, backend: Backend) -> str:
+    def _add_endpoint_chain(self, portal: ServicePortal, backend: ServiceBackend) -> str:
         """Add an endpoint's chain and its session affinity set; return their names' suffix."""
-        name, timeout = chain_suffix(portal, backend), _duration(portal.affinity_s)
+        name, timeout = chain_suffix(portal, backend), _format_duration(portal.affinity_s)
         self.table.sets[f"affinity-{name}"] = f"type {self._address_type}; flags dynamic,timeout"
         self._chains[f"endpoint-{name}"] = (
             f"update @affinity-{name} {{ {self._ip} saddr timeout {timeout} }}",
-            f"{_only(portal.protocol)} dnat to {backend}",
+            f"{_protocol_match(portal.protocol)} dnat to {backend}",
         )
         return name
 
-    def _lead(self, name: str, portal: Portal, addresses: Iterable[str], verdict: str) -> None:
+    def _add_address_verdicts(
+        self, name: str, portal: ServicePortal, addresses: Iterable[str], verdict: str
+    ) -> None:
         protocol = PROTOCOL_NUMBERS[portal.protocol]
         for address in addresses:
             self._elements[name].add(f"{address} . {protocol} . {portal.port} : {verdict}")
 
-    def _lead_node_port(self, name: str, portal: Portal, verdict: str) -> None:
+    def _add_node_port_verdict(self, name: str, portal: ServicePortal, verdict: str) -> None:
         if portal.node_port:
             protocol = PROTOCOL_NUMBERS[portal.protocol]
             self._elements[name].add(f"{protocol} . {portal.node_port} : {verdict}")
 
 
-def _only(protocol: str) -> str:
+def _protocol_match(protocol: str) -> str:
     return f"meta l4proto {PROTOCOL_NUMBERS[protocol]}"
 
 
-def _numbered(values: Iterable[str]) -> str:
+def _numbered_map(values: Iterable[str]) -> str:
     return f"{{ {', '.join(f'{n} : {value}' for n, value in enumerate(values))} }}"
 
 
-def _duration(seconds: int) -> str:
+def _format_duration(seconds: int) -> str:
     """Return a time as `nft` prints it: `1h30s`."""
     parts = (seconds // 86400, seconds // 3600 % 24, seconds // 60 % 60, seconds % 60)
     return "".join(f"{count}{unit}" for count, unit in zip(parts, "dhms", strict=True) if count)

@@ -14,7 +14,7 @@ _BLOCK: Final = re.compile(r"^\t(chain|set|map) (\S+) \{\n((?:\t\t.*\n)*)\t\}", 
 
 
 @dataclass(slots=True)
-class Table:
+class NftTable:
     """The chains, sets and maps of an nftables table, by name.
 
     Attributes:
@@ -33,9 +33,9 @@ class Table:
         self.elements[name] = set()
 
 
-def parse(listing: str) -> Table:
+def parse(listing: str) -> NftTable:
     """Read the output of `nft list table`."""
-    table = Table()
+    table = NftTable()
     for kind, name, body in _BLOCK.findall(listing):
         if kind == "chain":
             table.chains[name] = tuple(line.strip() for line in body.splitlines())
@@ -45,13 +45,13 @@ def parse(listing: str) -> Table:
     return table
 
 
-def diff(name: str, desired: Table, actual: Table) -> str:
+def diff(name: str, desired: NftTable, actual: NftTable) -> str:
     """Return the transaction that turns `actual` into `desired`, "" if they are the same."""
     lines = [f"{command} {name} {rest}\n" for command, rest in _commands(desired, actual)]
     return f"add table {name}\n{''.join(lines)}" if lines else ""
 
 
-def _commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]]:
+def _commands(desired: NftTable, actual: NftTable) -> Iterator[tuple[str, str]]:
     """Yield (`nft` command, arguments) for the changes from `actual` to `desired`.
 
     Chains and sets are created before anything refers to them, and deleted once nothing does.
@@ -60,7 +60,7 @@ def _commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]]:
     stale = [chain for chain in actual.chains if chain not in desired.chains]
     for name, declaration in desired.sets.items():
         if name not in actual.sets:
-            yield f"add {_kind(declaration)}", f"{name} {{ {declaration}; }}"
+            yield f"add {_set_or_map(declaration)}", f"{name} {{ {declaration}; }}"
     for chain, rules in changed.items():
         yield "add chain", f"{chain} {{ {rules[0]} }}" if rules and _is_hook(rules[0]) else chain
     yield from (("flush chain", c) for c in (*changed, *stale) if c in actual.chains)
@@ -69,11 +69,11 @@ def _commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]]:
     yield from _element_commands(desired, actual)
     for name, declaration in actual.sets.items():
         if name not in desired.sets:
-            yield f"delete {_kind(declaration)}", name
+            yield f"delete {_set_or_map(declaration)}", name
     yield from (("delete chain", chain) for chain in stale)
 
 
-def _element_commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]]:
+def _element_commands(desired: NftTable, actual: NftTable) -> Iterator[tuple[str, str]]:
     for name, wanted in desired.elements.items():
         found = actual.elements.get(name, set())
         if keys := [element.partition(" : ")[0] for element in found - wanted]:
@@ -82,7 +82,7 @@ def _element_commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]
             yield "add element", f"{name} {{ {', '.join(missing)} }}"
 
 
-def _kind(declaration: str) -> str:
+def _set_or_map(declaration: str) -> str:
     return "map" if " : " in declaration else "set"
 
 

@@ -7,7 +7,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_network
 from typing import Final, NamedTuple
 
 
-class Range(NamedTuple):
+class IpRange(NamedTuple):
     """The addresses of IP `version` from `first` to `last`, both included."""
 
     version: int
@@ -19,32 +19,32 @@ class Range(NamedTuple):
         return "-".join(str(address(end)) for end in sorted({self.first, self.last}))
 
 
-Addresses = tuple[Range, ...]
-EVERY_ADDRESS: Final[Addresses] = (Range(4, 0, 2**32 - 1), Range(6, 0, 2**128 - 1))
+Addresses = tuple[IpRange, ...]
+EVERY_ADDRESS: Final[Addresses] = (IpRange(4, 0, 2**32 - 1), IpRange(6, 0, 2**128 - 1))
 
 
 @lru_cache(maxsize=65536)
-def parse_range(text: str) -> Range | None:
+def parse_range(text: str) -> IpRange | None:
     """Read an address or a CIDR; None if it is neither."""
     try:
         network = ip_network(text, strict=False)
     except ValueError:
         return None
-    return Range(network.version, int(network.network_address), int(network.broadcast_address))
+    return IpRange(network.version, int(network.network_address), int(network.broadcast_address))
 
 
-def union(ranges: Iterable[Range]) -> Addresses:
+def union(ranges: Iterable[IpRange]) -> Addresses:
     """Merge ranges that overlap or touch."""
-    merged: list[Range] = []
+    merged: list[IpRange] = []
     for each in sorted(ranges):
         if merged and merged[-1].version == each.version and each.first <= merged[-1].last + 1:
-            merged[-1] = Range(each.version, merged[-1].first, max(merged[-1].last, each.last))
+            merged[-1] = IpRange(each.version, merged[-1].first, max(merged[-1].last, each.last))
         else:
             merged.append(each)
     return tuple(merged)
 
 
-def contains(addresses: Addresses, part: Range) -> bool:
+def contains(addresses: Addresses, part: IpRange) -> bool:
     """Tell whether the IP range `part` lies within the sorted, merged `addresses`."""
     after = bisect_right(addresses, part[:2], key=lambda each: each[:2])
     if not after:
@@ -53,7 +53,7 @@ def contains(addresses: Addresses, part: Range) -> bool:
     return candidate.version == part.version and part.last <= candidate.last
 
 
-def block(cidr: str, excepted: Iterable[str]) -> Iterator[Range]:
+def ip_block_ranges(cidr: str, excepted: Iterable[str]) -> Iterator[IpRange]:
     """Yield the IP ranges of an `ipBlock`: `cidr` without `excepted`; none if it is invalid."""
     whole, holes = parse_range(cidr), [parse_range(text) for text in excepted]
     if whole is None or None in holes:
@@ -61,7 +61,7 @@ def block(cidr: str, excepted: Iterable[str]) -> Iterator[Range]:
     version, first, last = whole
     for hole in union(h for h in holes if h and h.version == version and h.first <= last):
         if first < hole.first:
-            yield Range(version, first, hole.first - 1)
+            yield IpRange(version, first, hole.first - 1)
         first = max(first, hole.last + 1)
     if first <= last:
-        yield Range(version, first, last)
+        yield IpRange(version, first, last)

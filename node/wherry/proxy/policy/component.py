@@ -37,16 +37,19 @@ async def enforce_policies(
     The enforcer has a thread of its own, so that a new pod does not wait for Services' rules.
     """
     with closing(HostThread(netns)) as thread:
-        checkpoint, forget = DiskFile(state_dir / CHECKPOINT), partial(_forget_connections, thread)
+        checkpoint, forget = (
+            DiskFile(state_dir / CHECKPOINT),
+            partial(_delete_conntrack_entries, thread),
+        )
         host = PolicyHost(NftCommand(thread), checkpoint, thread.write_sysctl, forget)
         enforcer = Enforcer(config, api, host, clock, rng)
-        health.add_check("network-policies", enforcer.not_ready)
+        health.add_check("network-policies", enforcer.not_ready_reason)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(enforcer.run(), name="policy-enforcer")
             tasks.create_task(serve(state_dir, enforcer.enforce), name="policy-server")
 
 
-async def _forget_connections(host: HostThread, addresses: Iterable[str]) -> None:
+async def _delete_conntrack_entries(host: HostThread, addresses: Iterable[str]) -> None:
     """Delete the conntrack entries from and to `addresses`; raise `HostError` on failure.
 
     The whole table has to be searched at each start of a pod, for which pyroute2 is too slow.

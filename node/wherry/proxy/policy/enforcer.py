@@ -18,15 +18,15 @@ from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.client.api import Api
-from wherry.host.file import File
-from wherry.host.nft import Nft, removal
+from wherry.host.file import AtomicFile
+from wherry.host.nft import Nft, delete_table_script
 from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
 from wherry.host.thread import HostError
-from wherry.process.trouble import Trouble
-from wherry.proxy.policy.isolation import isolate
-from wherry.proxy.policy.render import TABLE, Table, diff, render
-from wherry.proxy.policy.source import Source
-from wherry.proxy.policy.views import Snapshot
+from wherry.process.trouble import FailureLogger
+from wherry.proxy.policy.isolation import isolated_groups
+from wherry.proxy.policy.render import TABLE, PolicyTable, diff, render
+from wherry.proxy.policy.source import PolicySource
+from wherry.proxy.policy.views import PolicySnapshot
 
 log = logging.getLogger(__name__)
 SETTLE_S: Final = 0.1
@@ -50,7 +50,7 @@ class PolicyHost:
     """
 
     nft: Nft
-    checkpoint: File
+    checkpoint: AtomicFile
     write_sysctl: Callable[[str, str], Awaitable[None]]
     forget_connections: Callable[[Collection[str]], Awaitable[None]]
 
@@ -66,16 +66,16 @@ class Enforcer:
         self._clock = clock
         self._wake = asyncio.Event()
         self._syncing = asyncio.Lock()
-        self._source = Source(api, rng, self._wake.set)
-        self._known = self._saved = _recall(host.checkpoint)
-        self._saving = Trouble(log, "NetworkPolicies are saved again")
+        self._source = PolicySource(api, rng, self._wake.set)
+        self._known = self._saved = _load_checkpoint(host.checkpoint)
+        self._saving = FailureLogger(log, "NetworkPolicies are saved again")
         self._sandboxes: list[PodIdentity] = [] if self._known is None else self._known.sandboxes
-        self._rendered = (Snapshot(), Table())
-        self._applied: Table | None = None  # None: unknown
+        self._rendered = (PolicySnapshot(), PolicyTable())
+        self._applied: PolicyTable | None = None  # None: unknown
         self._listing: str | None = None  # what nft lists of `_applied`, once it was asked
         self._error: str | None = None
 
-    def not_ready(self) -> str | None:
+    def not_ready_reason(self) -> str | None:
         """Return why the known policies are not enforced, None when they are."""
         return self._error
 
@@ -109,9 +109,9 @@ class Enforcer:
             for s in self._sandboxes
             if s.key in others or request.in_use.intersection(s.addresses)
         )
-        self._sandboxes = _replaced(living, [pod])
+        self._sandboxes = _merge_pod_identities(living, [pod])
         remembered = self._known is not None or self._host.checkpoint.load() == b""
-        if not await self._source.catch_up(pod.namespace, remembered=remembered):
+        if not await self._source.wait_until_current(pod.namespace, remembered=remembered):
             return "the proxy is still reading policies and pods"
         await self._sync()
         if self._known is None or not self._known.policies:
@@ -133,7 +133,7 @@ class Enforcer:
             if known.policies:
                 # A pod that is deleted by force runs on, with the labels that it had last.
                 own = [pod for pod in known.pods if pod.node == self._config.node]
-                self._sandboxes = _replaced(self._sandboxes, own)
+                self._sandboxes = _merge_pod_identities(self._sandboxes, own)
                 known = replace(known, sandboxes=self._sandboxes)
             # In threads, because thousands of rules must not delay the announcer's heartbeat.
             if known != self._saved:
@@ -141,58 +141,62 @@ class Enforcer:
             if known != self._rendered[0]:
                 self._rendered = (known, await asyncio.to_thread(self._render, known))
             try:
-                await self._program(self._rendered[1], repair=repair)
+                await self._apply_table(self._rendered[1], repair=repair)
                 self._error = None
             except HostError as error:
                 if str(error) != self._error:
                     log.warning("NetworkPolicies are not enforced: %s", error)
                 self._error, self._applied = str(error), None
 
-    def _render(self, known: Snapshot) -> Table:
-        return render(isolate(known, self._config.node, self._config.cluster_dns))
+    def _render(self, known: PolicySnapshot) -> PolicyTable:
+        return render(isolated_groups(known, self._config.node, self._config.cluster_dns))
 
-    def _save(self, known: Snapshot) -> None:
+    def _save(self, known: PolicySnapshot) -> None:
         try:
             self._host.checkpoint.save(msgspec.json.encode(known) if known.policies else b"")
             self._saved = known
-            self._saving.succeeded()
+            self._saving.record_success()
         except HostError as error:
-            self._saving.failed(f"NetworkPolicies not saved: {error}")
+            self._saving.record_failure(f"NetworkPolicies not saved: {error}")
 
-    async def _program(self, desired: Table, *, repair: bool) -> None:
+    async def _apply_table(self, desired: PolicyTable, *, repair: bool) -> None:
         nft = self._host.nft
         if not desired.check:
             if self._applied != desired:
-                await self._remove()
+                await self._remove_table()
             return
         if repair and await nft.read(TABLE) != self._listing:
             self._applied = None
         if self._applied != desired:
-            actual = self._applied or Table()
-            await nft.apply(("" if actual.check else removal(TABLE)) + diff(desired, actual))
+            actual = self._applied or PolicyTable()
+            await nft.apply(
+                ("" if actual.check else delete_table_script(TABLE)) + diff(desired, actual)
+            )
             self._applied, self._listing = desired, await nft.read(TABLE) if repair else None
         for setting in ("bridge-nf-call-iptables", "bridge-nf-call-ip6tables"):
             await self._host.write_sysctl(f"net/bridge/{setting}", "1")
 
-    async def _remove(self) -> None:
+    async def _remove_table(self) -> None:
         try:
-            await self._host.nft.apply(removal(TABLE))
+            await self._host.nft.apply(delete_table_script(TABLE))
         except HostError as error:
             if not isinstance(error.__cause__, FileNotFoundError):  # without nft there is no table
                 raise
-        self._applied = Table()
+        self._applied = PolicyTable()
 
 
-def _replaced(old: Iterable[PodIdentity], new: Sequence[PodIdentity]) -> list[PodIdentity]:
+def _merge_pod_identities(
+    old: Iterable[PodIdentity], new: Sequence[PodIdentity]
+) -> list[PodIdentity]:
     """Return the pods in `new`, and those in `old` whose addresses no new pod has taken."""
     taken = {address for pod in new for address in pod.addresses}
     return [*(pod for pod in old if taken.isdisjoint(pod.addresses)), *new]
 
 
-def _recall(checkpoint: File) -> Snapshot | None:
+def _load_checkpoint(checkpoint: AtomicFile) -> PolicySnapshot | None:
     raw = checkpoint.load()
     try:
-        return msgspec.json.decode(raw, type=Snapshot) if raw else None
+        return msgspec.json.decode(raw, type=PolicySnapshot) if raw else None
     except msgspec.DecodeError as error:
         log.warning("the last known NetworkPolicies cannot be read: %s", error)
         return None

@@ -24,13 +24,13 @@ from wherry.host.policy_request import PodIdentity
 from wherry.proxy.policy.addresses import (
     EVERY_ADDRESS,
     Addresses,
-    Range,
-    block,
+    IpRange,
     contains,
+    ip_block_ranges,
     parse_range,
     union,
 )
-from wherry.proxy.policy.views import NetworkPolicy, Peer, Port, Rule, Snapshot
+from wherry.proxy.policy.views import NetworkPolicy, Peer, PolicyRule, PolicySnapshot, Port
 
 INGRESS: Final = "Ingress"
 EGRESS: Final = "Egress"
@@ -42,7 +42,7 @@ _DNS_PORTS: Final = (("dns", "UDP", 53), ("dns-tcp", "TCP", 53))
 _DNS: Final = PodIdentity("kube-system", "kube-dns", "", {"k8s-app": "kube-dns"}, (), _DNS_PORTS)
 
 
-class Allow(NamedTuple):
+class AllowedTraffic(NamedTuple):
     """Traffic that a NetworkPolicy allows: with `peers`, on the ports `first` to `last`.
 
     `protocol` "" means every IP protocol.
@@ -55,36 +55,42 @@ class Allow(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Isolated:
+class IsolatedGroup:
     """Pods that the same NetworkPolicies isolate in one direction, and the traffic allowed."""
 
     direction: str
-    pods: list[Range]
-    allowed: list[Allow]
+    pods: list[IpRange]
+    allowed: list[AllowedTraffic]
 
 
-def isolate(snapshot: Snapshot, node: str, cluster_dns: Iterable[str]) -> list[Isolated]:
+def isolated_groups(
+    snapshot: PolicySnapshot, node: str, cluster_dns: Iterable[str]
+) -> list[IsolatedGroup]:
     """Return the pods of `node` that NetworkPolicies isolate, grouped, with allowed traffic."""
-    cluster = _Cluster(snapshot, cluster_dns)
-    groups: dict[object, Isolated] = {}
+    cluster = _PolicyResolver(snapshot, cluster_dns)
+    groups: dict[object, IsolatedGroup] = {}
     for address, pod in sorted(each for each in cluster.pods.items() if each[1].node == node):
-        selecting = cluster.selecting(pod)
+        selecting = cluster.policies_selecting(pod)
         for direction in (INGRESS, EGRESS):
-            policies = [policy for policy in selecting if direction in _types(policy)]
+            policies = [policy for policy in selecting if direction in _policy_types(policy)]
             if not policies:
                 continue
             key = (direction, pod.named_ports, *(policy.metadata.key for policy in policies))
             if key not in groups:
-                allowed = [a for policy in policies for a in cluster.allows(policy, direction, pod)]
-                groups[key] = Isolated(direction, [], allowed)
+                allowed = [
+                    a
+                    for policy in policies
+                    for a in cluster.allowed_traffic(policy, direction, pod)
+                ]
+                groups[key] = IsolatedGroup(direction, [], allowed)
             groups[key].pods.append(address)
     return list(groups.values())
 
 
-class _Cluster:
+class _PolicyResolver:
     """Pods, namespaces and NetworkPolicies, indexed for resolving selectors to addresses."""
 
-    def __init__(self, snapshot: Snapshot, cluster_dns: Iterable[str]) -> None:
+    def __init__(self, snapshot: PolicySnapshot, cluster_dns: Iterable[str]) -> None:
         self.pods = {
             address: pod
             for pod in (*snapshot.sandboxes, *snapshot.pods)  # the API server has the newer labels
@@ -92,94 +98,109 @@ class _Cluster:
         }
         self._dns = union(filter(None, map(parse_range, cluster_dns)))
         self._labels = snapshot.namespaces
-        self._members: dict[str, list[Range]] = defaultdict(list, {_DNS.namespace: []})
+        self._members: dict[str, list[IpRange]] = defaultdict(list, {_DNS.namespace: []})
         for address, pod in self.pods.items():
             self._members[pod.namespace].append(address)
         self._policies: dict[str, list[tuple[Selector, NetworkPolicy]]] = defaultdict(list)
         for policy in snapshot.policies:
-            selector = _compiled(policy.spec.pod_selector)
+            selector = _compile_selector(policy.spec.pod_selector)
             self._policies[policy.metadata.namespace].append((selector, policy))
         self._resolved: dict[bytes, Addresses] = {}
 
-    def selecting(self, pod: PodIdentity) -> list[NetworkPolicy]:
+    def policies_selecting(self, pod: PodIdentity) -> list[NetworkPolicy]:
         """Return the NetworkPolicies whose `podSelector` matches `pod`."""
         return [p for selector, p in self._policies[pod.namespace] if selector.matches(pod.labels)]
 
-    def allows(self, policy: NetworkPolicy, direction: str, pod: PodIdentity) -> Iterator[Allow]:
+    def allowed_traffic(
+        self, policy: NetworkPolicy, direction: str, pod: PodIdentity
+    ) -> Iterator[AllowedTraffic]:
         """Yield the traffic that `policy` allows for the selected `pod` in one `direction`."""
         for rule in policy.spec.ingress if direction == INGRESS else policy.spec.egress:
-            peers = self._peers(rule.sources if direction == INGRESS else rule.to, pod.namespace)
+            peers = self._resolve_peers(
+                rule.sources if direction == INGRESS else rule.to, pod.namespace
+            )
             if not rule.ports:
-                yield Allow(peers)
+                yield AllowedTraffic(peers)
             for port in rule.ports:
                 if direction == EGRESS and isinstance(port.port, str):
-                    yield from self._to_named_port(peers, port.port, port.protocol)
+                    yield from self._egress_to_named_port(peers, port.port, port.protocol)
                 else:
-                    yield from (Allow(peers, port.protocol, *ends) for ends in _numbers(port, pod))
+                    yield from (
+                        AllowedTraffic(peers, port.protocol, *ends)
+                        for ends in _port_ranges(port, pod)
+                    )
             if direction == EGRESS:
-                yield from self._to_dns(rule, pod.namespace)
+                yield from self._egress_to_dns(rule, pod.namespace)
 
-    def _peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
+    def _resolve_peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
         if not peers:
             return EVERY_ADDRESS
         key = msgspec.json.encode((namespace, peers))
         if key not in self._resolved:
-            self._resolved[key] = union(a for peer in peers for a in self._peer(peer, namespace))
+            self._resolved[key] = union(
+                a for peer in peers for a in self._resolve_peer(peer, namespace)
+            )
         return self._resolved[key]
 
-    def _peer(self, peer: Peer, namespace: str) -> Iterable[Range]:
+    def _resolve_peer(self, peer: Peer, namespace: str) -> Iterable[IpRange]:
         if peer.ip_block is not None:
-            return block(peer.ip_block.cidr, peer.ip_block.excepted)
-        selector = _compiled(peer.pod_selector)
-        members = (a for name in self._namespaces(peer, namespace) for a in self._members[name])
+            return ip_block_ranges(peer.ip_block.cidr, peer.ip_block.excepted)
+        selector = _compile_selector(peer.pod_selector)
+        members = (
+            a for name in self._peer_namespaces(peer, namespace) for a in self._members[name]
+        )
         return [address for address in members if selector.matches(self.pods[address].labels)]
 
-    def _namespaces(self, peer: Peer, own: str) -> list[str]:
+    def _peer_namespaces(self, peer: Peer, own: str) -> list[str]:
         if peer.namespace_selector is None:
             return [] if peer.pod_selector is None else [own]
-        selector = _compiled(peer.namespace_selector)
+        selector = _compile_selector(peer.namespace_selector)
         # A namespace that the watch has not delivered yet must not match `NotIn`.
         return [n for n in self._members if n in self._labels and selector.matches(self._labels[n])]
 
     @cached_property
-    def _named_ports(self) -> dict[tuple[str, str], list[tuple[Range, int]]]:
+    def _named_ports(self) -> dict[tuple[str, str], list[tuple[IpRange, int]]]:
         found = defaultdict(list)
         for address, pod in self.pods.items():
             for name, protocol, number in pod.named_ports:
                 found[name, protocol].append((address, number))
         return found
 
-    def _to_named_port(self, peers: Addresses, name: str, protocol: str) -> Iterator[Allow]:
+    def _egress_to_named_port(
+        self, peers: Addresses, name: str, protocol: str
+    ) -> Iterator[AllowedTraffic]:
         """Yield the egress allowed to a named port of `peers`; each pod has its own number."""
         for address, number in self._named_ports[name, protocol]:
             if contains(peers, address):
-                yield Allow((address,), protocol, number, number)
+                yield AllowedTraffic((address,), protocol, number, number)
 
-    def _to_dns(self, rule: Rule, namespace: str) -> Iterator[Allow]:
+    def _egress_to_dns(self, rule: PolicyRule, namespace: str) -> Iterator[AllowedTraffic]:
         if rule.to and not any(
-            _DNS.namespace in self._namespaces(peer, namespace)
-            and _compiled(peer.pod_selector).matches(_DNS.labels)
+            _DNS.namespace in self._peer_namespaces(peer, namespace)
+            and _compile_selector(peer.pod_selector).matches(_DNS.labels)
             for peer in rule.to
         ):
             return
         for _, protocol, number in _DNS_PORTS:
-            ranges = (r for p in rule.ports if p.protocol == protocol for r in _numbers(p, _DNS))
+            ranges = (
+                r for p in rule.ports if p.protocol == protocol for r in _port_ranges(p, _DNS)
+            )
             if not rule.ports or any(first <= number <= last for first, last in ranges):
-                yield Allow(self._dns, protocol, number, number)
+                yield AllowedTraffic(self._dns, protocol, number, number)
 
 
-def _types(policy: NetworkPolicy) -> Sequence[str]:
+def _policy_types(policy: NetworkPolicy) -> Sequence[str]:
     return policy.spec.policy_types or ((INGRESS, EGRESS) if policy.spec.egress else (INGRESS,))
 
 
-def _compiled(selector: LabelSelector | None) -> Selector:
+def _compile_selector(selector: LabelSelector | None) -> Selector:
     if selector is None:
         return Selector()
     valid = all(each.operator in _OPERATORS for each in selector.match_expressions)
     return selector.compiled() if valid else _NOTHING
 
 
-def _numbers(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
+def _port_ranges(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
     """Return the (first, last) port ranges of a NetworkPolicy `port`.
 
     A named port is resolved on `server`, the destination pod.

@@ -22,7 +22,7 @@ from itertools import pairwise
 from typing import Final
 
 from wherry.proxy.policy.addresses import Addresses, union
-from wherry.proxy.policy.isolation import EGRESS, INGRESS, PROTOCOLS, Allow, Isolated
+from wherry.proxy.policy.isolation import EGRESS, INGRESS, PROTOCOLS, AllowedTraffic, IsolatedGroup
 
 TABLE: Final = "inet wherry-policy"
 _FAMILIES: Final = {4: "ip", 6: "ip6"}
@@ -40,7 +40,7 @@ _IPV6_RULES: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class PolicyTable:
     """The content of the nftables table for NetworkPolicies.
 
     `check` has the rules of the entry chain. `objects` has bodies by ("chain" or "set", name), each
@@ -58,13 +58,13 @@ class Table:
         return name
 
 
-def render(groups: Sequence[Isolated]) -> Table:
+def render(groups: Sequence[IsolatedGroup]) -> PolicyTable:
     """Return the nftables table that enforces NetworkPolicies; empty if no pod is isolated."""
-    table = Table()
+    table = PolicyTable()
     if not groups:
         return table
     table.check.extend(_IPV6_RULES)
-    chains = [(group, _chain(table, group)) for group in groups]
+    chains = [(group, _add_group_chain(table, group)) for group in groups]
     for version, family in _FAMILIES.items():
         pods = [(p, g.direction, c) for g, c in chains for p in g.pods if p.version == version]
         # A pod always reaches itself, also through a Service.
@@ -76,7 +76,7 @@ def render(groups: Sequence[Isolated]) -> Table:
     return table
 
 
-def diff(desired: Table, actual: Table) -> str:
+def diff(desired: PolicyTable, actual: PolicyTable) -> str:
     """Return the `nft` script that turns `actual` into `desired`, which must not be empty."""
     lines = [f"flush chain {TABLE} check"] if actual.check else []
     lines.append(f"table {TABLE} {{")
@@ -96,21 +96,23 @@ def diff(desired: Table, actual: Table) -> str:
     return "\n".join([*lines, ""])
 
 
-def _chain(table: Table, group: Isolated) -> str:
+def _add_group_chain(table: PolicyTable, group: IsolatedGroup) -> str:
     side = _PEER[group.direction]
     on_all_ports = union(r for allow in group.allowed if not allow.protocol for r in allow.peers)
-    rules = list(_return_for(table, side, on_all_ports))
+    rules = list(_peer_return_rules(table, side, on_all_ports))
     for protocol in PROTOCOLS:
         elements = []
-        for first, last, peers in _by_port([a for a in group.allowed if a.protocol == protocol]):
-            chain = table.add("chain", "peers", [*_return_for(table, side, peers), "drop"])
+        for first, last, peers in _split_by_port_range(
+            [a for a in group.allowed if a.protocol == protocol]
+        ):
+            chain = table.add("chain", "peers", [*_peer_return_rules(table, side, peers), "drop"])
             elements.append(f"{first if first == last else f'{first}-{last}'} : goto {chain}")
         if elements:
             rules.append(f"{protocol.lower()} dport vmap {{ {', '.join(elements)} }}")
     return table.add("chain", group.direction.lower(), [*rules, "drop"])
 
 
-def _by_port(allowed: Sequence[Allow]) -> Iterator[tuple[int, int, Addresses]]:
+def _split_by_port_range(allowed: Sequence[AllowedTraffic]) -> Iterator[tuple[int, int, Addresses]]:
     """Yield (first port, last port, peers), splitting the `allowed` ranges so none overlap.
 
     A on 80-90 and B on 85 become A on 80-84, A and B on 85, A on 86-90.
@@ -126,7 +128,7 @@ def _by_port(allowed: Sequence[Allow]) -> Iterator[tuple[int, int, Addresses]]:
             yield first, after - 1, peers
 
 
-def _return_for(table: Table, side: str, peers: Addresses) -> Iterator[str]:
+def _peer_return_rules(table: PolicyTable, side: str, peers: Addresses) -> Iterator[str]:
     for version, family in _FAMILIES.items():
         ranges = [str(each) for each in peers if each.version == version]
         if len(ranges) > _INLINE_RANGES:

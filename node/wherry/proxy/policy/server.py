@@ -12,7 +12,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.host.policy_request import SOCKET, PolicyRequest
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 _REQUEST_BYTES: Final = 4 << 20
@@ -30,11 +30,11 @@ async def serve(directory: Path, enforce: Enforce) -> None:
     """
     tasks = asyncio.TaskGroup()
 
-    def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        tasks.create_task(_answer(enforce, reader, writer), name="policy-request")
+    def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        tasks.create_task(_answer_request(enforce, reader, writer), name="policy-request")
 
     async with tasks:
-        with closing(await _listen_when_writable(directory, connected)):
+        with closing(await _listen_when_writable(directory, on_connection)):
             await asyncio.Event().wait()
 
 
@@ -43,7 +43,7 @@ async def _listen_when_writable(directory: Path, connected: _Connected) -> async
 
     The proxy goes on serving Services meanwhile.
     """
-    trouble, path = Trouble(log, f"listening in {directory}"), directory / SOCKET
+    trouble, path = FailureLogger(log, f"listening in {directory}"), directory / SOCKET
     while True:
         try:
             await asyncio.to_thread(directory.mkdir, 0o700, parents=True, exist_ok=True)
@@ -54,14 +54,16 @@ async def _listen_when_writable(directory: Path, connected: _Connected) -> async
             text = f"--state-dir: cannot listen in {directory}: {error}"
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                 raise ConfigError(text) from error
-            trouble.failed(f"{text}; new pods may wait until its disk has room and is writable")
+            trouble.record_failure(
+                f"{text}; new pods may wait until its disk has room and is writable"
+            )
             await asyncio.sleep(_RETRY_S)
         else:
-            trouble.succeeded()
+            trouble.record_success()
             return server
 
 
-async def _answer(
+async def _answer_request(
     enforce: Enforce, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     with closing(writer):

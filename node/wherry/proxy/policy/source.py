@@ -12,7 +12,7 @@ from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.policy_request import PodIdentity
-from wherry.proxy.policy.views import NetworkPolicy, Pod, Snapshot
+from wherry.proxy.policy.views import NetworkPolicy, Pod, PolicySnapshot
 
 LIST_S: Final = 3.0
 """After this time the masters count as dead, and the last known policies as current."""
@@ -21,7 +21,7 @@ _POLL_S: Final = 0.02
 _decode: Final = Decoder(Meta)
 
 
-class Source:
+class PolicySource:
     """Watches NetworkPolicies, and pods and namespaces while any policy exists.
 
     `changed` is called whenever `snapshot` may return something new.
@@ -37,16 +37,16 @@ class Source:
         self._pods: dict[str, PodIdentity] = {}
         self._namespaces: dict[str, Meta] | None = None  # None until pods are listed, too
 
-    def snapshot(self) -> Snapshot | None:
+    def snapshot(self) -> PolicySnapshot | None:
         """Return the NetworkPolicies, pods and namespace labels; None until they are listed."""
         if not self._policies.items:
-            return Snapshot() if self._policies.synced.is_set() else None
+            return PolicySnapshot() if self._policies.synced.is_set() else None
         if self._namespaces is None:
             return None
         labels = {name: each.metadata.labels for name, each in self._namespaces.items()}
-        return Snapshot(self._policies.values(), labels, list(self._pods.values()))
+        return PolicySnapshot(self._policies.values(), labels, list(self._pods.values()))
 
-    async def catch_up(self, namespace: str, *, remembered: bool) -> bool:
+    async def wait_until_current(self, namespace: str, *, remembered: bool) -> bool:
         """Wait until `snapshot` has the current policies of `namespace`; False on failure.
 
         `kubectl apply` creates a policy and a pod within a millisecond, and the agent's watch may
@@ -78,19 +78,21 @@ class Source:
             await self._policies.synced.wait()
             self._changed()
             while True:
-                await self._until(some=True)
-                following = tasks.create_task(self._follow_pods(), name="policy-peers")
-                await self._until(some=False)
+                await self._wait_for_policy_presence(some=True)
+                following = tasks.create_task(
+                    self._watch_pods_and_namespaces(), name="policy-peers"
+                )
+                await self._wait_for_policy_presence(some=False)
                 following.cancel()
                 await asyncio.wait([following])
                 self._pods, self._namespaces = {}, None
 
-    async def _until(self, *, some: bool) -> None:
+    async def _wait_for_policy_presence(self, *, some: bool) -> None:
         while bool(self._policies.items) != some:
             self._policy_event.clear()
             await self._policy_event.wait()
 
-    async def _follow_pods(self) -> None:
+    async def _watch_pods_and_namespaces(self) -> None:
         pods = Informer(self._api, kinds.POD, Pod, rng=self._rng)
         pods.add_listener(self._pod_changed)
         namespaces = Informer(self._api, kinds.NAMESPACE, Meta, rng=self._rng)

@@ -4,7 +4,7 @@ import msgspec
 
 from wherry.api.objects import ContainerPort, LabelSelector, ObjectMeta, View
 from wherry.api.objects.pod import PodIP
-from wherry.host.policy_request import PodIdentity, identity
+from wherry.host.policy_request import PodIdentity, build_pod_identity
 
 
 class IpBlock(View, frozen=True):
@@ -30,7 +30,7 @@ class Port(View, frozen=True):
     end_port: int | None = None
 
 
-class Rule(View, frozen=True):
+class PolicyRule(View, frozen=True):
     """Entry of `.spec.ingress`, which has `from`, or of `.spec.egress`, which has `to`."""
 
     ports: list[Port] = []
@@ -42,8 +42,8 @@ class PolicySpec(View, frozen=True):
     """`.spec` of a NetworkPolicy."""
 
     pod_selector: LabelSelector = LabelSelector()
-    ingress: list[Rule] = []
-    egress: list[Rule] = []
+    ingress: list[PolicyRule] = []
+    egress: list[PolicyRule] = []
     policy_types: list[str] = []
 
 
@@ -86,10 +86,12 @@ class Pod(View, frozen=True):
         if spec.host_network or not status.pod_ips or status.phase in ("Succeeded", "Failed"):
             return None
         ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)
-        return identity(self.metadata, spec.node_name, (p.ip for p in status.pod_ips), ports)
+        return build_pod_identity(
+            self.metadata, spec.node_name, (p.ip for p in status.pod_ips), ports
+        )
 
 
-class Snapshot(View, frozen=True):
+class PolicySnapshot(View, frozen=True):
     """The inputs of the NetworkPolicy rules, which are also saved as the checkpoint.
 
     Attributes:

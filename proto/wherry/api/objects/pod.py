@@ -199,7 +199,7 @@ class PodStatus(View, frozen=True, kw_only=True):
     resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
 
 
-def not_made_for(pod: ObjectMeta, kind: str, claim: ObjectMeta) -> str:
+def why_not_claim_owner(pod: ObjectMeta, kind: str, claim: ObjectMeta) -> str:
     """Return an error message if `pod` is not the controller of its generated `claim`, or ""."""
     if claim.controller is not None and claim.controller.uid == pod.uid:
         return ""
@@ -237,3 +237,7 @@ class Pod(View, frozen=True, kw_only=True):
             if name and (key := f"{self.metadata.namespace}/{name}") not in keys:
                 keys += (key,)
         return keys
+
+
+# Public name of releases up to 0.3.0.
+not_made_for = why_not_claim_owner

@@ -89,7 +89,7 @@ class DeviceRequest(View, frozen=True, kw_only=True):
         return {f"{self.name}/{each.name}": each for each in self.first_available}
 
 
-def is_about(names: list[str], request: str) -> bool:
+def applies_to_request(names: list[str], request: str) -> bool:
     """Tell whether `names` lists `request` or its parent request; empty `names` match all."""
     return not names or request in names or request.partition("/")[0] in names
 
@@ -116,7 +116,7 @@ class ResourceClaimSpec(View, frozen=True, kw_only=True):
     devices: DeviceClaim = DeviceClaim()
 
 
-class _OfDevice(View, frozen=True, kw_only=True, omit_defaults=True):
+class _DeviceReference(View, frozen=True, kw_only=True, omit_defaults=True):
     driver: str = ""
     pool: str = ""
     device: str = ""
@@ -127,7 +127,7 @@ class _OfDevice(View, frozen=True, kw_only=True, omit_defaults=True):
         return DeviceId(self.driver, self.pool, self.device)
 
 
-class DeviceResult(_OfDevice, frozen=True, kw_only=True):
+class DeviceResult(_DeviceReference, frozen=True, kw_only=True):
     """One allocated device, or with `share_id` a share of it."""
 
     request: str = ""
@@ -138,7 +138,7 @@ class DeviceResult(_OfDevice, frozen=True, kw_only=True):
     binding_failure_conditions: list[str] = []
 
 
-class DeviceStatus(_OfDevice, frozen=True, kw_only=True):
+class DeviceStatus(_DeviceReference, frozen=True, kw_only=True):
     """What the driver reports about an allocated device."""
 
     conditions: list[Condition] | None = None
@@ -226,3 +226,7 @@ def resource_claim_keys(pod: Pod) -> list[str]:
     statuses = pod.status.resource_claim_statuses
     names = dict.fromkeys(claim_name(entry, statuses) for entry in pod.spec.resource_claims)
     return [f"{pod.metadata.namespace}/{name}" for name in names if name]
+
+
+# Public name of releases up to 0.3.0.
+is_about = applies_to_request

@@ -8,7 +8,7 @@ import msgspec
 from wherry.api.objects.meta import Condition, LabelSelector, ObjectMeta, ObjectReference
 from wherry.api.objects.pod import NodeSelector, ResourceRequirements
 from wherry.api.objects.view import View
-from wherry.api.quantity import whole
+from wherry.api.quantity import parse_whole_units
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
 """On a claim: the binder has checked that volume and claim name each other."""
@@ -37,7 +37,7 @@ Quantity = str | int | float
 
 def storage_bytes(amounts: Mapping[str, Quantity]) -> int:
     """Return the entry `storage` of a capacity or of requests, 0 if there is none."""
-    return whole(str(amounts.get("storage", 0)))
+    return parse_whole_units(str(amounts.get("storage", 0)))
 
 
 class SecretReference(View, frozen=True, kw_only=True):

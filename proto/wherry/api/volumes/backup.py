@@ -185,7 +185,7 @@ def last_text(annotations: Mapping[str, str]) -> str:
     return "left out" if left_out(annotations) else "none"
 
 
-def notes_of(claim: ObjectMeta) -> Mapping[str, str]:
+def own_annotations(claim: ObjectMeta) -> Mapping[str, str]:
     """Return a claim's annotations, without the `NOTES` that a copied manifest has brought."""
     if claim.annotations.get(UID) == claim.uid:
         return claim.annotations
@@ -199,7 +199,7 @@ def number_of(text: str | None) -> int | None:
 
 def has_only_dumps(claim: ObjectMeta) -> bool:
     """Tell whether a claim's backups hold dumps and no files."""
-    return notes_of(claim).get(COPY, "dump" if left_out(claim.annotations) else "") == "dump"
+    return own_annotations(claim).get(COPY, "dump" if left_out(claim.annotations) else "") == "dump"
 
 
 def size_texts(annotations: Mapping[str, str]) -> tuple[str, str]:
@@ -215,12 +215,12 @@ def verified_text(annotations: Mapping[str, str]) -> str:
     return "never" if LAST in annotations else "-"
 
 
-def concern(claim: PersistentVolumeClaim, now: float) -> str:
+def backup_warning(claim: PersistentVolumeClaim, now: float) -> str:
     """Return a warning if a claim's backup has failed or is overdue, else "".
 
     The result is meaningful only while the `backup` add-on is on.
     """
-    meta, notes = claim.metadata, notes_of(claim.metadata)
+    meta, notes = claim.metadata, own_annotations(claim.metadata)
     last, problem = time_of(notes.get(LAST)), notes.get(PROBLEM) or notes.get(UNCOVERED)
     if not claim.bound or meta.deleting or is_ephemeral(meta):
         return ""
@@ -248,7 +248,7 @@ class Finding:
 
 def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
     """Yield what `wherry status`, `wherry why` and the dashboard say about a claim's backups."""
-    meta, notes = claim.metadata, notes_of(claim.metadata)
+    meta, notes = claim.metadata, own_annotations(claim.metadata)
     named = f"{meta.name} -n {meta.namespace}"
     if meta.deleting:
         return
@@ -260,7 +260,7 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
             f"load the dump that 'wherry volume dump {named} FOLDER' fetches, and then run: "
             f"kubectl annotate pvc {named} {EMPTIED}-",
         )
-    if why := concern(claim, now):
+    if why := backup_warning(claim, now):
         remedy = f"fix the reported problem, and try again: wherry volume backup {named}"
         yield Finding("NoRecentBackup", why, remedy)
     if at := notes.get(REFILLED):
@@ -293,3 +293,8 @@ def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
         f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops the "
         "pod for each copy; =false accepts the risk)",
     )
+
+
+# Public names of releases up to 0.3.0.
+notes_of = own_annotations
+concern = backup_warning

@@ -90,13 +90,13 @@ def why_held(claim: ObjectMeta, volume: PersistentVolume | None) -> str:
     return ""
 
 
-def annotated(name: str, value: Record | Next | None) -> dict[str, Any]:
+def annotation_patch(name: str, value: Record | Next | None) -> dict[str, Any]:
     """Return the patch that sets the annotation `name` to `value` as JSON; None removes it."""
     text = None if value is None else msgspec.json.encode(value).decode()
     return {"metadata": {"annotations": {name: text}}}
 
 
-def switched(place: Next) -> dict[str, Any]:
+def volume_move_patch(place: Next) -> dict[str, Any]:
     """Return the patch that moves a volume to its announced directory and node."""
     term = {"key": local_path.HOSTNAME, "operator": "In", "values": [place.hostname]}
     return {
@@ -106,3 +106,8 @@ def switched(place: Next) -> dict[str, Any]:
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [term]}]}},
         },
     }
+
+
+# Public names of releases up to 0.3.0.
+annotated = annotation_patch
+switched = volume_move_patch

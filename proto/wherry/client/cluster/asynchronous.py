@@ -115,7 +115,7 @@ class AsyncClient:
         all_namespaces: bool = False,
     ) -> Any:
         """Return one object if `what` is `TYPE/NAME`, or what `list` returns if it is `TYPE`."""
-        kind, name = await self._resolve(what)
+        kind, name = await self._resolve_kind_and_name(what)
         if not name:
             return await self.list(
                 what, namespace=namespace, labels=labels, all_namespaces=all_namespaces
@@ -134,9 +134,11 @@ class AsyncClient:
         all_namespaces: bool = False,
     ) -> Objects:
         """Return all objects that match the label and field selectors, fetched page by page."""
-        kind, name = await self._resolve(what)
+        kind, name = await self._resolve_kind_and_name(what)
         within = "" if all_namespaces else namespace or self.namespace
-        found = await self._api.list(kind, within, labels=labels, fields=_with_name(fields, name))
+        found = await self._api.list(
+            kind, within, labels=labels, fields=_with_name_selector(fields, name)
+        )
         return [json.loads(raw) for raw in found.items]
 
     async def watch(
@@ -159,10 +161,10 @@ class AsyncClient:
             UnavailableError: no master has answered for the client's `timeout`.
         """
         deadline = None if timeout is None else asyncio.get_running_loop().time() + timeout
-        kind, name = await self._resolve(what)
+        kind, name = await self._resolve_kind_and_name(what)
         within = "" if all_namespaces else namespace or self.namespace
         watch = ResumingWatch(
-            self._api, kind, within, labels=labels, fields=_with_name(fields, name)
+            self._api, kind, within, labels=labels, fields=_with_name_selector(fields, name)
         )
         async with aclosing(watch.events(self._timeout_s)) as events:
             while True:
@@ -265,7 +267,10 @@ class AsyncClient:
             return raw.decode(errors="replace")
 
     async def _write(self, obj: Object, namespace: str | None, *, create: bool) -> Object:
-        kind, meta = await self._find(lambda: self._kind_of(obj)), obj["metadata"]
+        kind, meta = (
+            await self._find_kind_or_rediscover(lambda: self._kind_of(obj)),
+            obj["metadata"],
+        )
         name, within = meta.get("name"), meta.get("namespace") or namespace or self.namespace
         if "managedFields" in meta:  # `get` has returned it, perhaps from another cluster
             meta = {key: value for key, value in meta.items() if key not in _SET_BY_SERVER}
@@ -280,7 +285,7 @@ class AsyncClient:
             self.discovered[:] = [each for each in self.discovered if each.kind.qualified != name]
         return stored
 
-    async def _find(self, find: Callable[[], Kind]) -> Kind:
+    async def _find_kind_or_rediscover(self, find: Callable[[], Kind]) -> Kind:
         with suppress(ConfigError):
             return find()
         await self.served()
@@ -295,14 +300,14 @@ class AsyncClient:
             "apply its CustomResourceDefinition first"
         )
 
-    async def _resolve(self, what: str) -> tuple[Kind, str]:
+    async def _resolve_kind_and_name(self, what: str) -> tuple[Kind, str]:
         word, slash, name = what.partition("/")
         if slash and (name in ("", ".", "..") or "/" in name):
             raise ConfigError(f"cannot read {what!r}: expected TYPE or TYPE/NAME, such as pod/web")
-        return await self._find(lambda: find_kind(word, self.discovered)), name
+        return await self._find_kind_or_rediscover(lambda: find_kind(word, self.discovered)), name
 
     async def _resolve_object(self, what: str) -> tuple[Kind, str]:
-        kind, name = await self._resolve(what)
+        kind, name = await self._resolve_kind_and_name(what)
         if not name:
             raise ConfigError(f"cannot read {what!r}: expected TYPE/NAME, such as pod/web")
         return kind, name
@@ -314,7 +319,7 @@ class AsyncClient:
         return name
 
 
-def _with_name(fields: str, name: str) -> str:
+def _with_name_selector(fields: str, name: str) -> str:
     """Return a field selector that also requires `name`, if there is one."""
     escaped = re.sub(r"[\\,=]", r"\\\g<0>", name)
     return ",".join(filter(None, (fields, name and f"metadata.name={escaped}")))

@@ -41,7 +41,7 @@ class GrpcConnection(GrpcApi):
 
     def __init__(self, config: ClientConfig, *, field_manager: str, timeout_s: float) -> None:
         self._config = config
-        self._address = _address(config)
+        self._address = _server_address(config)
         self._field_manager = field_manager
         self._discovered_s = -math.inf
         self.pem = (b"", b"", b"")
@@ -50,7 +50,7 @@ class GrpcConnection(GrpcApi):
 
     async def discover(self) -> Sequence[Served]:
         reply = await self._discover(masters_only=False)
-        return [Served(_kind(each), frozenset(each.names)) for each in reply.resources]
+        return [Served(_kind_from_message(each), frozenset(each.names)) for each in reply.resources]
 
     async def merge_patch(
         self, kind: Kind, name: str, body: bytes, namespace: str, subresource: str
@@ -92,7 +92,7 @@ class GrpcConnection(GrpcApi):
         try:
             reply: pb.DiscoverReply = await self._authorized_call("Discover", request, again=True)
         except UnimplementedError as error:
-            raise self._not_served() from error
+            raise self._grpc_not_served_error() from error
         self._discovered_s = asyncio.get_running_loop().time()
         if self._config.ca:
             await self._servers.update([self._address, *reply.masters])
@@ -119,7 +119,7 @@ class GrpcConnection(GrpcApi):
         self.pem = (read_pem(self._config.ca), credential.key, credential.certificate)
         return credential
 
-    def _not_served(self) -> ConfigError:
+    def _grpc_not_served_error(self) -> ConfigError:
         return ConfigError(
             f"{self._config.server} does not serve Wherry's gRPC API, as an earlier release, the "
             f"test kit or a server with --public-grpc=false: {_USE_REST}"
@@ -143,11 +143,11 @@ class GrpcConnection(GrpcApi):
         await self._discover()
         return await super()._open_watch(request)
 
-    def _check_hopeless(self, error: LostError) -> None:
+    def _raise_if_permanent(self, error: LostError) -> None:
         if math.isfinite(self._discovered_s):  # another master may be fine
             return
         if "ALPN" in str(error):
-            raise self._not_served() from error
+            raise self._grpc_not_served_error() from error
         if "create security handshaker" in str(error):
             raise ConfigError("cannot use a certificate or the key of the kubeconfig") from error
         if "CERTIFICATE_VERIFY_FAILED" in str(error) or "Hostname Verification" in str(error):
@@ -171,7 +171,7 @@ class _Certificates:
         return grpc.ssl_channel_credentials(*(each or None for each in self._used))
 
 
-def _address(config: ClientConfig) -> str:
+def _server_address(config: ClientConfig) -> str:
     url = urlsplit(config.server)
     unsupported = {
         "a server without https": url.scheme != "https",
@@ -185,6 +185,6 @@ def _address(config: ClientConfig) -> str:
     return url.netloc if url.port else f"{url.netloc}:443"
 
 
-def _kind(served: pb.ServedResource) -> Kind:
+def _kind_from_message(served: pb.ServedResource) -> Kind:
     resource = served.resource
     return Kind(resource.group, resource.version, served.kind, resource.plural, served.namespaced)

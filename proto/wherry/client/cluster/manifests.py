@@ -27,14 +27,14 @@ def read(sources: Iterable[Source]) -> list[Object]:
     """
     found = []
     for source in sources:
-        objects = [_checked(where, value) for where, value in _values(source)]
+        objects = [_validate_object(where, value) for where, value in _load_source(source)]
         if not objects:
             raise ConfigError(f"no objects passed to apply: {str(source)[:200]!r}")
         found += objects
     return sorted(found, key=lambda obj: (obj["kind"] in _LAST, obj["kind"] not in _FIRST))
 
 
-def _values(source: Source) -> Iterator[tuple[str, Any]]:
+def _load_source(source: Source) -> Iterator[tuple[str, Any]]:
     if isinstance(source, str) and ("\n" in source or source.lstrip().startswith("{")):
         yield from _parse("the text", dedent(source.removeprefix("\ufeff")))
     elif source == "":  # a path would be the working directory
@@ -62,7 +62,7 @@ def _parse(name: str, text: str) -> list[tuple[str, Any]]:
     return [(f"{name}, line {each.line}", each.value) for each in found]
 
 
-def _checked(where: str, value: Any) -> Object:
+def _validate_object(where: str, value: Any) -> Object:
     if not isinstance(value, Mapping):
         raise ConfigError(f"{where}: expected an object with apiVersion, kind and metadata")
     metadata = value.get("metadata")

@@ -75,7 +75,7 @@ def _parse_condition(until: str) -> Callable[[Any], object]:
             f"cannot wait for {until!r}: expected create, delete, condition=TYPE[=STATUS] or a function"
         )
 
-    def has(obj: Object) -> bool:
+    def has_condition(obj: Object) -> bool:
         generation = obj["metadata"].get("generation", 0)
         observed = obj["status"].get("observedGeneration", generation)
         return any(
@@ -85,7 +85,9 @@ def _parse_condition(until: str) -> Callable[[Any], object]:
             for each in obj["status"]["conditions"]
         )
 
-    return lambda found: found and all(map(has, found if isinstance(found, list) else [found]))
+    return lambda found: (
+        found and all(map(has_condition, found if isinstance(found, list) else [found]))
+    )
 
 
 def _describe(found: Any, *, with_metadata: bool = False) -> str:

@@ -37,7 +37,7 @@ class Event(NamedTuple):
     object: Object
 
 
-class _Known(NamedTuple):
+class _KnownObject(NamedTuple):
     revision: str
     raw: bytes
 
@@ -50,7 +50,7 @@ class ResumingWatch:
         self._kind = kind
         self._namespace = namespace
         self._labels, self._fields = labels, fields
-        self._known: dict[str, _Known] = {}  # by uid
+        self._known: dict[str, _KnownObject] = {}  # by uid
         self._revision: int | None = None
 
     async def events(self, patience_s: float) -> AsyncGenerator[Event, None]:
@@ -64,7 +64,7 @@ class ResumingWatch:
             for event in await self._reconnect(patience_s):
                 yield event
             try:
-                async with aclosing(self._follow()) as events:
+                async with aclosing(self._watch_once()) as events:
                     async for event in events:
                         yield event
             except ExpiredError:
@@ -83,19 +83,21 @@ class ResumingWatch:
             async with asyncio.timeout(patience_s):
                 while True:
                     try:
-                        return await (self._list() if self._revision is None else self._probe())
+                        return await (
+                            self._relist() if self._revision is None else self._probe_server()
+                        )
                     except (*_TRANSIENT, ExpiredError) as error:
                         why = f": {error}"
                     await asyncio.sleep(backoff.next_s())
         raise UnavailableError(f"no API server has answered for {patience_s:g} s{why}")
 
-    async def _probe(self) -> list[Event]:
+    async def _probe_server(self) -> list[Event]:
         await self._api.list(
             self._kind, self._namespace, labels=self._labels, fields=self._fields, limit=1
         )
         return []
 
-    async def _list(self) -> list[Event]:
+    async def _relist(self) -> list[Event]:
         found = await self._api.list(
             self._kind, self._namespace, labels=self._labels, fields=self._fields
         )
@@ -104,7 +106,7 @@ class ResumingWatch:
         for raw in found.items:
             obj = json.loads(raw)
             uid, revision = _uid_and_revision(obj)
-            self._known[uid] = _Known(revision, raw)
+            self._known[uid] = _KnownObject(revision, raw)
             if uid not in before:
                 changes.append(Event(EventType.ADDED, obj))
             elif before.pop(uid).revision != revision:
@@ -112,7 +114,7 @@ class ResumingWatch:
         # Deletions first: a new object may have the name of a deleted one.
         return [Event(EventType.DELETED, json.loads(old.raw)) for old in before.values()] + changes
 
-    async def _follow(self) -> AsyncGenerator[Event, None]:
+    async def _watch_once(self) -> AsyncGenerator[Event, None]:
         """Yield the events of one watch call."""
         deadline = asyncio.get_running_loop().time() + RENEW_S
         watch = self._api.watch(
@@ -127,15 +129,15 @@ class ResumingWatch:
                 for event in batch:
                     self._revision = event.revision
                     if event.type is not EventType.BOOKMARK:
-                        yield self._record(event)
+                        yield self._record_event(event)
 
-    def _record(self, event: WatchEvent) -> Event:
+    def _record_event(self, event: WatchEvent) -> Event:
         obj = json.loads(event.object)
         uid, revision = _uid_and_revision(obj)
         if event.type is EventType.DELETED:
             self._known.pop(uid, None)
         else:
-            self._known[uid] = _Known(revision, event.object)
+            self._known[uid] = _KnownObject(revision, event.object)
         return Event(event.type, obj)
 
 

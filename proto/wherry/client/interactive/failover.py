@@ -42,14 +42,16 @@ async def follow_masters(
     first = api.config
     listed: list[ClientConfig] = []
     for probe in count():
-        code = await _probe(api)
-        if code == UnauthorizedError.code and (renewed := _renewed(first, reload)):
+        code = await _probe_readyz(api)
+        if code == UnauthorizedError.code and (
+            renewed := _renewed_credentials_config(first, reload)
+        ):
             first = renewed
             listed = [replace(each, credentials=first.credentials) for each in listed]
             await api.move(replace(api.config, credentials=first.credentials))
         elif code >= 500:  # below that, another server would refuse this user, too
-            for other in (first, *_rewritten(first, reload), *listed):
-                if other.server != api.config.server and await _would_serve(other):
+            for other in (first, *_reloaded_server_configs(first, reload), *listed):
+                if other.server != api.config.server and await _is_server_ready(other):
                     log.info("%s is not ready: using %s", api.config.server, other.server)
                     await api.move(other)
                     break
@@ -78,7 +80,7 @@ def servers_of(slices: Iterable[bytes]) -> list[str]:
     ]
 
 
-def _rewritten(
+def _reloaded_server_configs(
     first: ClientConfig, reload: Callable[[], ClientConfig] | None
 ) -> Iterator[ClientConfig]:
     with suppress(ConfigError):
@@ -87,7 +89,9 @@ def _rewritten(
             yield now
 
 
-def _renewed(first: ClientConfig, reload: Callable[[], ClientConfig] | None) -> ClientConfig | None:
+def _renewed_credentials_config(
+    first: ClientConfig, reload: Callable[[], ClientConfig] | None
+) -> ClientConfig | None:
     """Reload the kubeconfig; return it if only the credentials have changed, else None."""
     with suppress(ConfigError):
         now = reload() if reload else first
@@ -96,14 +100,14 @@ def _renewed(first: ClientConfig, reload: Callable[[], ClientConfig] | None) -> 
     return None
 
 
-async def _would_serve(config: ClientConfig) -> bool:
+async def _is_server_ready(config: ClientConfig) -> bool:
     with suppress(ConfigError):
         async with RestApi(config) as api:
-            return await _probe(api) < 500
+            return await _probe_readyz(api) < 500
     return False
 
 
-async def _probe(api: RestApi) -> int:
+async def _probe_readyz(api: RestApi) -> int:
     """Return the status code of `/readyz`; 503 without an answer."""
     try:
         async with asyncio.timeout(ANSWER_S):

@@ -38,7 +38,7 @@ async def read_log(
         StatusError: no such pod, container or earlier run, or the user may not read it.
         UnavailableError: the answer broke off.
     """
-    path = f"{_path(namespace, pod, 'log')}?{urlencode(options)}"
+    path = f"{_pod_subresource_path(namespace, pod, 'log')}?{urlencode(options)}"
     asking = api.stream("GET", path, headers={"Accept": "*/*"})
     async with asking as response, aclosing(response.pieces()) as pieces:
         unread = b""
@@ -60,7 +60,7 @@ class Terminal:
         errors: The end of its standard error, if it has no terminal.
     """
 
-    def __init__(self, connection: http.Connection) -> None:
+    def __init__(self, connection: http.ClientConnection) -> None:
         self.exit_code: int | None = None
         self.failure = ""
         self.errors = b""
@@ -93,11 +93,11 @@ class Terminal:
                 elif channel == _STATUS:
                     status = (status + data)[:_CHUNK]
         try:
-            self._note(msgspec.json.decode(status, type=dict[str, Any]))
+            self._record_exit_status(msgspec.json.decode(status, type=dict[str, Any]))
         except msgspec.DecodeError as error:
             raise UnavailableError("the connection to the container was lost") from error
 
-    def _note(self, status: Mapping[str, Any]) -> None:
+    def _record_exit_status(self, status: Mapping[str, Any]) -> None:
         causes = (status.get("details") or {}).get("causes") or ()
         codes = [int(cause["message"]) for cause in causes if cause.get("reason") == "ExitCode"]
         if codes or status.get("status") == "Success":
@@ -158,14 +158,14 @@ async def terminal(
         "Sec-WebSocket-Key": base64.b64encode(secrets.token_bytes(16)).decode(),
         "Sec-WebSocket-Protocol": PROTOCOL,
     }
-    path = f"{_path(namespace, pod, 'exec')}?{urlencode(query)}"
+    path = f"{_pod_subresource_path(namespace, pod, 'exec')}?{urlencode(query)}"
     async with api.stream("GET", path, headers=headers) as response:
         if response.status != 101 or response.header("Sec-WebSocket-Protocol") != PROTOCOL:
             raise UnavailableError(f"{api.config.server} does not speak {PROTOCOL}")
         yield Terminal(response.connection)
 
 
-def _path(namespace: str, pod: str, subresource: str) -> str:
+def _pod_subresource_path(namespace: str, pod: str, subresource: str) -> str:
     return POD.path(quote(namespace, safe=""), quote(pod, safe=""), subresource)
 
 

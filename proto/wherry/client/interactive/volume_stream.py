@@ -14,8 +14,8 @@ from typing import Any, Final, Self, TypeVar
 import msgspec
 
 from wherry.api.errors import UnavailableError, WherryError
-from wherry.http.client import Connection
-from wherry.system.file_tree import Entry, Tally, TreeReader
+from wherry.http.client import ClientConnection
+from wherry.system.file_tree import TreeEntry, TreeReader, TreeTotals
 
 T = TypeVar("T")
 UPGRADE: Final = {"Connection": "Upgrade", "Upgrade": "tcp"}
@@ -30,20 +30,20 @@ class CopyError(WherryError):
 class Batch(msgspec.Struct, tag=True):
     """A volume transfer message with the next entries of a file tree."""
 
-    entries: list[Entry]
+    entries: list[TreeEntry]
 
 
 class Progress(msgspec.Struct, tag=True):
     """A volume transfer message with the agent's current step and its counts so far."""
 
     step: str
-    tally: Tally
+    tally: TreeTotals
 
 
 class Done(msgspec.Struct, tag=True):
     """The volume transfer message that ends a file tree, or the agent's whole job."""
 
-    tally: Tally = msgspec.field(default_factory=Tally)
+    tally: TreeTotals = msgspec.field(default_factory=TreeTotals)
     node: str = ""
     directories: list[str] = []
     free_bytes: int = 0
@@ -74,7 +74,7 @@ class Channel:
         self.on_progress: Callable[[Progress], None] = lambda _: None
 
     @classmethod
-    def over(cls, connection: Connection) -> Self:
+    def over(cls, connection: ClientConnection) -> Self:
         """Create a Channel on a client's upgraded HTTP connection."""
 
         async def write(data: bytes) -> None:
@@ -86,7 +86,7 @@ class Channel:
     async def send(self, message: Message) -> None:
         """Send one message as MessagePack, after its length in four bytes."""
         data = msgspec.msgpack.encode(message)
-        async with self._sending, _watched():
+        async with self._sending, _silence_timeout():
             await self._write(len(data).to_bytes(4) + data)
 
     async def receive(self) -> Batch | Done:
@@ -95,11 +95,11 @@ class Channel:
         Raise `CopyError` if the peer sends Failed.
         """
         while True:
-            await self._fill(4)
+            await self._fill_buffer(4)
             end = 4 + int.from_bytes(self._received[:4])
             if end > _MAX_MESSAGE_BYTES:
                 raise CopyError("the peer has sent a message that is too long")
-            await self._fill(end)
+            await self._fill_buffer(end)
             try:
                 message = _decode(self._received[4:end])
             except msgspec.MsgspecError as error:
@@ -117,9 +117,9 @@ class Channel:
             pass
         return message
 
-    async def _fill(self, size_bytes: int) -> None:
+    async def _fill_buffer(self, size_bytes: int) -> None:
         while len(self._received) < size_bytes:
-            async with _watched():
+            async with _silence_timeout():
                 if not (data := await self._read()):
                     raise ConnectionResetError
             self._received += data
@@ -135,7 +135,9 @@ class Channel:
         finally:
             thread.submit(batches.close)
 
-    async def receive_tree(self, write: Callable[[list[Entry]], None], thread: Executor) -> Done:
+    async def receive_tree(
+        self, write: Callable[[list[TreeEntry]], None], thread: Executor
+    ) -> Done:
         """Pass each received batch of files to `write` in `thread`; return the final Done."""
         writing = thread.submit(write, [])
         while True:
@@ -147,7 +149,7 @@ class Channel:
 
 
 @asynccontextmanager
-async def _watched() -> AsyncIterator[None]:
+async def _silence_timeout() -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(SILENCE_S):
             yield
@@ -173,7 +175,7 @@ def file_thread() -> Iterator[Executor]:
         thread.shutdown(wait=False)
 
 
-async def beside(main: Coroutine[Any, Any, T], side: Coroutine[Any, Any, None]) -> T:
+async def run_with_side_task(main: Coroutine[Any, Any, T], side: Coroutine[Any, Any, None]) -> T:
     """Return the result of `main` while `side` runs; the first error of either ends both."""
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -183,3 +185,7 @@ async def beside(main: Coroutine[Any, Any, T], side: Coroutine[Any, Any, None]) 
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from errors.exceptions[0].__cause__
     return result
+
+
+# Public name of releases up to 0.3.0.
+beside = run_with_side_task

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from wherry.pki import der
-from wherry.pki.chain.names import Names, parse_names, parse_subtrees
+from wherry.pki.chain.names import GeneralNames, parse_names, parse_subtrees
 from wherry.pki.chain.signature import PublicKey, parse_algorithm, parse_key
 
 _UTC_TIME, _GENERALIZED_TIME = 0x17, 0x18
@@ -31,7 +31,7 @@ _KEY_USAGES: Final = 0xFF80
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
-class Certificate:
+class ParsedCertificate:
     """A parsed certificate. Fields with defaults come from extensions; None means "no limit"."""
 
     encoded: bytes
@@ -51,10 +51,10 @@ class Certificate:
     may_serve: bool = True
     key_id: bytes = b""
     issuer_key_id: bytes = b""
-    names: Names = field(default_factory=Names)
+    names: GeneralNames = field(default_factory=GeneralNames)
     encoded_names: bytes = b""
-    permitted: Names = field(default_factory=Names)
-    excluded: Names = field(default_factory=Names)
+    permitted: GeneralNames = field(default_factory=GeneralNames)
+    excluded: GeneralNames = field(default_factory=GeneralNames)
     has_name_constraints: bool = False
     policies: set[bytes] = field(default_factory=set)
     policy_mappings: dict[bytes, set[bytes]] = field(default_factory=dict)
@@ -64,13 +64,13 @@ class Certificate:
     has_unhandled_extension: bool = False
 
 
-def parse_certificate(encoded: bytes) -> Certificate:
+def parse_certificate(encoded: bytes) -> ParsedCertificate:
     """Parse a DER certificate; raise `ValueError` where Go's `ParseCertificate` fails."""
-    whole = der.Reader(encoded)
+    whole = der.DerReader(encoded)
     outer = whole.enter()
     whole.expect_end()
     signed = outer.read(der.SEQUENCE)
-    fields = der.Reader(signed.content)
+    fields = der.DerReader(signed.content)
     version = _read_version(fields)
     if fields.read_integer() < 0:
         raise ValueError("negative serial number")
@@ -80,7 +80,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
         raise ValueError("inner and outer signature algorithm identifiers don't match")
     issuer, validity, subject = _read_name(fields), fields.enter(), _read_name(fields)
     key_info = fields.read().encoded
-    certificate = Certificate(
+    certificate = ParsedCertificate(
         encoded=encoded,
         signed_part=signed.encoded,
         algorithm=algorithm,
@@ -95,13 +95,13 @@ def parse_certificate(encoded: bytes) -> Certificate:
     )
     fields.read_optional(der.IMPLICIT + 1)  # the unique IDs of issuer and subject
     fields.read_optional(der.IMPLICIT + 2)
-    if version == 3 and fields.has(der.CONSTRUCTED + 3):
+    if version == 3 and fields.next_has_tag(der.CONSTRUCTED + 3):
         _read_extensions(certificate, fields.enter(der.CONSTRUCTED + 3).enter())
     return certificate
 
 
-def _read_version(fields: der.Reader) -> int:
-    if not fields.has(der.CONSTRUCTED):
+def _read_version(fields: der.DerReader) -> int:
+    if not fields.next_has_tag(der.CONSTRUCTED):
         return 1
     number = fields.enter(der.CONSTRUCTED)
     if (version := number.read_count() + 1) > 3 or number:
@@ -109,10 +109,10 @@ def _read_version(fields: der.Reader) -> int:
     return version
 
 
-def _read_name(fields: der.Reader) -> bytes:
+def _read_name(fields: der.DerReader) -> bytes:
     """Validate a distinguished name, and return its bytes: Go compares nothing else."""
     name = fields.read(der.SEQUENCE)
-    for part in der.Reader(name.content).enter_each(der.SET):
+    for part in der.DerReader(name.content).enter_each(der.SET):
         for attribute in part.enter_each():
             attribute.read_oid()
             tag, content, _ = attribute.read()
@@ -124,7 +124,7 @@ def _read_name(fields: der.Reader) -> bytes:
     return name.encoded
 
 
-def _read_time(validity: der.Reader) -> datetime:
+def _read_time(validity: der.DerReader) -> datetime:
     tag, text, _ = validity.read()
     if tag == _UTC_TIME:
         text = (b"19" if text >= b"50" else b"20") + text
@@ -135,7 +135,7 @@ def _read_time(validity: der.Reader) -> datetime:
     return datetime(year, month, day, hour, minute, second, tzinfo=UTC)
 
 
-def _read_extensions(certificate: Certificate, extensions: der.Reader) -> None:
+def _read_extensions(certificate: ParsedCertificate, extensions: der.DerReader) -> None:
     seen = set()
     for extension in extensions.enter_each():
         oid, critical = extension.read_oid(), extension.read_flag()
@@ -148,11 +148,11 @@ def _read_extensions(certificate: Certificate, extensions: der.Reader) -> None:
             raise ValueError(f"extension {oid} incorrectly marked critical")
         if read is not None:
             read(certificate, value)
-        if critical and not _is_understood(certificate, read):
+        if critical and not _is_extension_handled(certificate, read):
             certificate.has_unhandled_extension = True
 
 
-def _is_understood(certificate: Certificate, read: object) -> bool:
+def _is_extension_handled(certificate: ParsedCertificate, read: object) -> bool:
     if read is _read_alternative_names:
         return len(certificate.names) > 0
     if read is _read_name_constraints:
@@ -160,39 +160,39 @@ def _is_understood(certificate: Certificate, read: object) -> bool:
     return read is not None
 
 
-def _read_key_id(certificate: Certificate, value: der.Reader) -> None:
+def _read_key_id(certificate: ParsedCertificate, value: der.DerReader) -> None:
     certificate.key_id = value.read(der.OCTET_STRING).content
 
 
-def _read_issuer_key_id(certificate: Certificate, value: der.Reader) -> None:
+def _read_issuer_key_id(certificate: ParsedCertificate, value: der.DerReader) -> None:
     certificate.issuer_key_id = value.enter().read_optional(der.IMPLICIT)
 
 
-def _read_key_usage(certificate: Certificate, value: der.Reader) -> None:
+def _read_key_usage(certificate: ParsedCertificate, value: der.DerReader) -> None:
     bits = int.from_bytes(value.read_bits(whole_bytes=False)[:2].ljust(2, b"\0")) & _KEY_USAGES
     certificate.may_sign_certificates = not bits or bool(bits & _CERT_SIGN)
 
 
-def _read_extended_key_usage(certificate: Certificate, value: der.Reader) -> None:
-    usages = {der.Reader(each.encoded).read_oid() for each in value.enter()}
+def _read_extended_key_usage(certificate: ParsedCertificate, value: der.DerReader) -> None:
+    usages = {der.DerReader(each.encoded).read_oid() for each in value.enter()}
     certificate.may_serve = not usages or bool(usages & _SERVER_USAGES)
 
 
-def _read_alternative_names(certificate: Certificate, value: der.Reader) -> None:
+def _read_alternative_names(certificate: ParsedCertificate, value: der.DerReader) -> None:
     names = value.read(der.SEQUENCE)
     value.expect_end()
     certificate.encoded_names = names.encoded
-    certificate.names = parse_names(der.Reader(names.content))
+    certificate.names = parse_names(der.DerReader(names.content))
 
 
-def _read_basic_constraints(certificate: Certificate, value: der.Reader) -> None:
+def _read_basic_constraints(certificate: ParsedCertificate, value: der.DerReader) -> None:
     fields = value.enter()
     certificate.is_ca = fields.read_flag()
-    if fields.has(der.INTEGER):
+    if fields.next_has_tag(der.INTEGER):
         certificate.max_path_length = fields.read_count()
 
 
-def _read_name_constraints(certificate: Certificate, value: der.Reader) -> None:
+def _read_name_constraints(certificate: ParsedCertificate, value: der.DerReader) -> None:
     fields = value.enter()
     permitted = fields.read_optional(der.CONSTRUCTED)
     excluded = fields.read_optional(der.CONSTRUCTED + 1)
@@ -203,46 +203,46 @@ def _read_name_constraints(certificate: Certificate, value: der.Reader) -> None:
     certificate.excluded = parse_subtrees(excluded)
 
 
-def _read_policies(certificate: Certificate, value: der.Reader) -> None:
+def _read_policies(certificate: ParsedCertificate, value: der.DerReader) -> None:
     policies = [each.read_encoded_oid() for each in value.enter().enter_each()]
     certificate.policies = set(policies)
     if len(certificate.policies) < len(policies):
         raise ValueError("invalid certificate policies")
 
 
-def _read_policy_mappings(certificate: Certificate, value: der.Reader) -> None:
+def _read_policy_mappings(certificate: ParsedCertificate, value: der.DerReader) -> None:
     for pair in value.enter().enter_each():
         source, target = pair.read(der.OID).content, pair.read(der.OID).content
         certificate.policy_mappings.setdefault(source, set()).add(target)
 
 
-def _read_policy_constraints(certificate: Certificate, value: der.Reader) -> None:
+def _read_policy_constraints(certificate: ParsedCertificate, value: der.DerReader) -> None:
     fields = value.enter()
-    if fields.has(der.IMPLICIT):
+    if fields.next_has_tag(der.IMPLICIT):
         certificate.require_explicit_policy = fields.read_count(der.IMPLICIT)
-    if fields.has(der.IMPLICIT + 1):
+    if fields.next_has_tag(der.IMPLICIT + 1):
         certificate.inhibit_policy_mapping = fields.read_count(der.IMPLICIT + 1)
 
 
-def _read_inhibit_any_policy(certificate: Certificate, value: der.Reader) -> None:
+def _read_inhibit_any_policy(certificate: ParsedCertificate, value: der.DerReader) -> None:
     certificate.inhibit_any_policy = value.read_count()
 
 
-def _check_distribution_points(_: Certificate, value: der.Reader) -> None:
+def _check_distribution_points(_: ParsedCertificate, value: der.DerReader) -> None:
     for point in value.enter().enter_each():
-        if point.has(der.CONSTRUCTED):
+        if point.next_has_tag(der.CONSTRUCTED):
             locations = point.enter(der.CONSTRUCTED).enter(der.CONSTRUCTED)
-            while locations.has(der.IMPLICIT + 6):
+            while locations.next_has_tag(der.IMPLICIT + 6):
                 locations.read()
 
 
-def _check_authority_access(_: Certificate, value: der.Reader) -> None:
+def _check_authority_access(_: ParsedCertificate, value: der.DerReader) -> None:
     for access in value.enter().enter_each():
         access.read_oid()
         access.read_optional(der.IMPLICIT + 6)
 
 
-_EXTENSIONS: Final[dict[str, Callable[[Certificate, der.Reader], None]]] = {
+_EXTENSIONS: Final[dict[str, Callable[[ParsedCertificate, der.DerReader], None]]] = {
     "2.5.29.14": _read_key_id,
     "2.5.29.15": _read_key_usage,
     "2.5.29.17": _read_alternative_names,

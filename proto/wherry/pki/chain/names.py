@@ -28,7 +28,7 @@ _BAD_ESCAPE: Final = re.compile(r"%(?![0-9a-fA-F]{2})")
 
 
 @dataclass(slots=True)
-class Names:
+class GeneralNames:
     """GeneralNames by kind. In constraints, each of `ips` is followed by its mask."""
 
     dns: list[str] = field(default_factory=list)
@@ -41,8 +41,8 @@ class Names:
         return len(self.dns) + len(self.ips) + len(self.emails) + len(self.uris)
 
 
-def _sort_by_kind(elements: Iterable[der.Element]) -> Names:
-    names = Names()
+def _sort_by_kind(elements: Iterable[der.Element]) -> GeneralNames:
+    names = GeneralNames()
     texts = {_DNS: names.dns, _EMAIL: names.emails, _URI: names.uris}
     for tag, content, _ in elements:
         if tag in texts:
@@ -54,7 +54,7 @@ def _sort_by_kind(elements: Iterable[der.Element]) -> Names:
     return names
 
 
-def parse_names(elements: Iterable[der.Element]) -> Names:
+def parse_names(elements: Iterable[der.Element]) -> GeneralNames:
     """Parse the entries of subjectAltName; raise `ValueError` if one is malformed."""
     names = _sort_by_kind(elements)
     if any(len(ip) not in (4, 16) for ip in names.ips):
@@ -64,9 +64,9 @@ def parse_names(elements: Iterable[der.Element]) -> Names:
     return names
 
 
-def parse_subtrees(content: bytes) -> Names:
+def parse_subtrees(content: bytes) -> GeneralNames:
     """Parse the permitted or the excluded names; raise `ValueError` if one is malformed."""
-    names = _sort_by_kind(subtree.read() for subtree in der.Reader(content).enter_each())
+    names = _sort_by_kind(subtree.read() for subtree in der.DerReader(content).enter_each())
     for network in names.ips:
         host_bits = int.from_bytes(bytes(byte ^ 0xFF for byte in network[len(network) // 2 :]))
         if len(network) not in (8, 32) or host_bits & (host_bits + 1):
@@ -98,7 +98,7 @@ def _packed_address(text: str) -> bytes | None:
         return None
 
 
-def host_mismatch(names: Names, host: str) -> str:
+def host_mismatch(names: GeneralNames, host: str) -> str:
     """Return why `names` do not cover `host`, "" if they do. A common name never counts."""
     if address := _packed_address(host[1:-1] if host[:1] + host[-1:] == "[]" else host):
         if address.removeprefix(_MAPPED_IPV4) in (i.removeprefix(_MAPPED_IPV4) for i in names.ips):
@@ -119,29 +119,37 @@ def host_mismatch(names: Names, host: str) -> str:
     return f"certificate is valid for {', '.join(valid):.1000}, not {host}"
 
 
-def check_constraints(names: Names, permitted: Names, excluded: Names) -> None:
+def check_constraints(names: GeneralNames, permitted: GeneralNames, excluded: GeneralNames) -> None:
     """Raise `ValueError` if a CA with these constraints may not vouch for one of `names`."""
     for name in names.dns:
         if not _DOMAIN.fullmatch(name):
             raise ValueError(f"cannot parse dnsName {name!r}")
-        _check(f"DNS name {name!r}", partial(_in_domain, name), permitted.dns, excluded.dns)
+        _check_name_constraint(
+            f"DNS name {name!r}", partial(_in_domain, name), permitted.dns, excluded.dns
+        )
     for uri in names.uris:
         host = _uri_host(uri)
         if not host or host.startswith("[") or _packed_address(host):
             raise ValueError(f"URI {uri!r} cannot be matched against constraints")
-        _check(f"URI {uri!r}", partial(_in_domain, host), permitted.uris, excluded.uris)
+        _check_name_constraint(
+            f"URI {uri!r}", partial(_in_domain, host), permitted.uris, excluded.uris
+        )
     for email in names.emails:
         if not _MAILBOX.fullmatch(email):
             raise ValueError(f"cannot parse rfc822Name {email!r}")
         matches = partial(_in_mail_domain, email)
-        _check(f"email address {email!r}", matches, permitted.emails, excluded.emails)
+        _check_name_constraint(
+            f"email address {email!r}", matches, permitted.emails, excluded.emails
+        )
     for ip in names.ips:
         is_sole = sum(len(each) == 2 * len(ip) for each in permitted.ips) == 1
         in_range = partial(_in_range, ip, is_sole=is_sole)
-        _check(f"IP address {ip_address(ip)}", in_range, permitted.ips, excluded.ips)
+        _check_name_constraint(
+            f"IP address {ip_address(ip)}", in_range, permitted.ips, excluded.ips
+        )
 
 
-def _check(
+def _check_name_constraint(
     what: str,
     matches: Callable[[_Name], bool | None],
     permitted: Sequence[_Name],

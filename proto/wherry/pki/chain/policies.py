@@ -8,12 +8,12 @@ set `requireExplicitPolicy`.
 from collections.abc import Sequence
 from typing import Final
 
-from wherry.pki.chain.certificate import Certificate
+from wherry.pki.chain.certificate import ParsedCertificate
 
 _ANY: Final = bytes.fromhex("551d2000")  # 2.5.29.32.0
 
 
-def has_valid_policies(path: Sequence[Certificate]) -> bool:
+def has_valid_policies(path: Sequence[ParsedCertificate]) -> bool:
     """Check a path from the server's certificate to the root, whose own policies do not count."""
     if len(path) == 1:
         return True
@@ -22,7 +22,7 @@ def has_valid_policies(path: Sequence[Certificate]) -> bool:
     optional = mapping = wildcard = len(path)
     for ca in reversed(path[1:-1]):
         step = 0 if ca.issuer == ca.subject else 1
-        valid = _continued(expected, ca, allow_any=wildcard > 0 or step == 0)
+        valid = _next_valid_policies(expected, ca, allow_any=wildcard > 0 or step == 0)
         mapped = ca.policy_mappings
         expected = valid - mapped.keys()
         has_tree = has_tree and bool(ca.policies)
@@ -30,18 +30,20 @@ def has_valid_policies(path: Sequence[Certificate]) -> bool:
             if any(_ANY in (source, *targets) for source, targets in mapped.items()):
                 return False
             expected.update(*(mapped[each] for each in mapped if valid & {each, _ANY}))
-        optional = _lower(optional - step, ca.require_explicit_policy)
-        mapping = _lower(mapping - step, ca.inhibit_policy_mapping)
-        wildcard = _lower(wildcard - step, ca.inhibit_any_policy)
+        optional = _apply_limit(optional - step, ca.require_explicit_policy)
+        mapping = _apply_limit(mapping - step, ca.inhibit_policy_mapping)
+        wildcard = _apply_limit(wildcard - step, ca.inhibit_any_policy)
     is_required = optional <= 1 or path[0].require_explicit_policy == 0
-    return not is_required or bool(_continued(expected, path[0], allow_any=wildcard > 0))
+    return not is_required or bool(_next_valid_policies(expected, path[0], allow_any=wildcard > 0))
 
 
-def _continued(expected: set[bytes], certificate: Certificate, *, allow_any: bool) -> set[bytes]:
+def _next_valid_policies(
+    expected: set[bytes], certificate: ParsedCertificate, *, allow_any: bool
+) -> set[bytes]:
     named = certificate.policies - {_ANY}
     valid = named if _ANY in expected else named & expected
     return valid | expected if allow_any and _ANY in certificate.policies else valid
 
 
-def _lower(count: int, limit: int | None) -> int:
+def _apply_limit(count: int, limit: int | None) -> int:
     return count if limit is None else min(count, limit)

@@ -32,7 +32,7 @@ _MAX_RSA_BITS: Final = 8192
 
 def parse_algorithm(identifier: bytes) -> tuple[str, bytes]:
     """Return the OID and the encoded parameters of an AlgorithmIdentifier."""
-    fields = der.Reader(identifier).enter()
+    fields = der.DerReader(identifier).enter()
     return fields.read_oid(), fields.read().encoded if fields else b""
 
 
@@ -42,15 +42,15 @@ def parse_key(key_info: bytes) -> PublicKey | None:
     Raises:
         ValueError: the key makes its whole certificate unreadable.
     """
-    fields = der.Reader(key_info).enter()
+    fields = der.DerReader(key_info).enter()
     algorithm, parameters = parse_algorithm(fields.read().encoded)
     key = fields.read_bits()
     if algorithm == _RSA and parameters == der.NULL_ELEMENT:
-        return _parse_rsa_key(der.Reader(key).enter())
+        return _parse_rsa_key(der.DerReader(key).enter())
     if algorithm == _ED25519 and not parameters:
         return ed25519.Ed25519PublicKey.from_public_bytes(key)
     if algorithm == _EC:
-        curve = _CURVES.get(der.Reader(parameters).read_oid())
+        curve = _CURVES.get(der.DerReader(parameters).read_oid())
         if curve is None or not key.startswith(b"\x04"):
             raise ValueError("unsupported elliptic curve, or a compressed point")
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, key)
@@ -59,7 +59,7 @@ def parse_key(key_info: bytes) -> PublicKey | None:
     return None
 
 
-def _parse_rsa_key(fields: der.Reader) -> rsa.RSAPublicKey | None:
+def _parse_rsa_key(fields: der.DerReader) -> rsa.RSAPublicKey | None:
     modulus, exponent = fields.read_integer(), fields.read_count()
     if modulus <= 0 or exponent == 0:
         raise ValueError("invalid RSA public key")
@@ -85,7 +85,7 @@ def check_signature(key: PublicKey | None, algorithm: bytes, signature: bytes, d
         if isinstance(key, rsa.RSAPublicKey) and oid in _WITH_RSA:
             key.verify(signature, data, padding.PKCS1v15(), _WITH_RSA[oid])
         elif isinstance(key, rsa.RSAPublicKey) and oid == _PSS:
-            digest = _pss_digest(der.Reader(parameters).enter())
+            digest = _pss_digest(der.DerReader(parameters).enter())
             scheme = padding.PSS(padding.MGF1(digest), digest.digest_size)
             key.verify(signature, data, scheme, digest)
         elif isinstance(key, ec.EllipticCurvePublicKey) and oid in _WITH_ECDSA:
@@ -98,7 +98,7 @@ def check_signature(key: PublicKey | None, algorithm: bytes, signature: bytes, d
         raise ValueError("the signature does not match") from error
 
 
-def _pss_digest(fields: der.Reader) -> hashes.HashAlgorithm:
+def _pss_digest(fields: der.DerReader) -> hashes.HashAlgorithm:
     """Return the digest of PSS parameters. Go requires it for the mask and the salt's size, too."""
     values = []
     for number in range(3):
@@ -113,7 +113,7 @@ def _pss_digest(fields: der.Reader) -> hashes.HashAlgorithm:
         oid not in _DIGESTS
         or (mask, mask_oid, trailer) != (_MGF1, oid, 1)
         or not {parameters, mask_parameters} <= {b"", der.NULL_ELEMENT}
-        or der.Reader(values[2]).read_integer() != _DIGESTS[oid].digest_size
+        or der.DerReader(values[2]).read_integer() != _DIGESTS[oid].digest_size
     ):
         raise ValueError("unsupported RSA-PSS parameters")
     return _DIGESTS[oid]

@@ -3,7 +3,7 @@
 OpenSSL picks one issuer by name and key identifier, and takes a certificate that has its issuer's
 name for self-signed. Go tries every certificate with the issuer's name, and lets the signature
 decide. Each certificate of the bundle ends a path, also an intermediate or the server's own.
-Source: Go 1.26, `x509.Certificate.Verify` and `tls.Conn.verifyServerCertificate`.
+Source: Go 1.26, `x509.ParsedCertificate.Verify` and `tls.Conn.verifyServerCertificate`.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,12 +12,12 @@ from datetime import datetime
 from enum import IntEnum
 from typing import Final
 
-from wherry.pki.chain.certificate import Certificate, parse_certificate
+from wherry.pki.chain.certificate import ParsedCertificate, parse_certificate
 from wherry.pki.chain.names import check_constraints, host_mismatch
 from wherry.pki.chain.policies import has_valid_policies
 from wherry.pki.chain.signature import check_signature, is_oversized
 
-Path = tuple[Certificate, ...]
+Path = tuple[ParsedCertificate, ...]
 """The server's certificate, followed by its issuers."""
 _MAX_CANDIDATES: Final = 100
 _MAX_COMPARISONS: Final = 250_000
@@ -27,7 +27,7 @@ _BYTES_PER_NAME: Final = 256
 _UNKNOWN_AUTHORITY: Final = "certificate signed by unknown authority"
 
 
-class Reason(IntEnum):
+class ChainErrorReason(IntEnum):
     """Why a chain is refused, numbered as OpenSSL's `X509_V_ERR_*`."""
 
     NOT_YET_VALID = 9
@@ -45,12 +45,12 @@ class Reason(IntEnum):
 class ChainError(Exception):
     """The server's chain is not trusted."""
 
-    def __init__(self, reason: Reason, message: str) -> None:
+    def __init__(self, reason: ChainErrorReason, message: str) -> None:
         super().__init__(f"x509: {message}")
         self.reason = reason
 
 
-def parse_roots(certificates: Iterable[bytes]) -> list[Certificate]:
+def parse_roots(certificates: Iterable[bytes]) -> list[ParsedCertificate]:
     """Parse the DER certificates of a bundle, skipping repeated and unreadable ones."""
     roots = []
     for encoded in dict.fromkeys(certificates):
@@ -59,37 +59,42 @@ def parse_roots(certificates: Iterable[bytes]) -> list[Certificate]:
     return roots
 
 
-def verify(chain: Sequence[bytes], host: str, roots: Sequence[Certificate], now: datetime) -> None:
+def verify(
+    chain: Sequence[bytes], host: str, roots: Sequence[ParsedCertificate], now: datetime
+) -> None:
     """Raise `ChainError` unless one of `roots` vouches for the server at `host`.
 
     `chain` is what the server sent, in DER: its own certificate, then others in any order.
     """
     if not chain:
-        raise ChainError(Reason.REJECTED, "the server sent no certificate")
+        raise ChainError(ChainErrorReason.REJECTED, "the server sent no certificate")
     try:
         leaf, *others = map(parse_certificate, (chain[0], *dict.fromkeys(chain[1:])))
     except ValueError as error:
-        raise ChainError(Reason.REJECTED, f"malformed certificate: {error}") from error
+        raise ChainError(ChainErrorReason.REJECTED, f"malformed certificate: {error}") from error
     if leaf.key is None or any(is_oversized(each.key) for each in (leaf, *others)):
-        raise ChainError(Reason.REJECTED, "unsupported type or size of public key")
+        raise ChainError(ChainErrorReason.REJECTED, "unsupported type or size of public key")
     _check_validity(leaf, now)
     if why := host_mismatch(leaf.names, host):
-        raise ChainError(Reason.WRONG_HOST, why)
-    _Search(roots, others, now).find_path(leaf)
+        raise ChainError(ChainErrorReason.WRONG_HOST, why)
+    _PathSearch(roots, others, now).find_path(leaf)
 
 
-class _Search:
+class _PathSearch:
     """One depth-first search, with what is left of its bounds."""
 
     def __init__(
-        self, roots: Sequence[Certificate], intermediates: Sequence[Certificate], now: datetime
+        self,
+        roots: Sequence[ParsedCertificate],
+        intermediates: Sequence[ParsedCertificate],
+        now: datetime,
     ) -> None:
         self._roots, self._intermediates, self._now = roots, intermediates, now
         self._candidates_left = _MAX_CANDIDATES
         self._comparisons_left = _MAX_COMPARISONS
         self._refusals: list[ChainError] = []
 
-    def find_path(self, leaf: Certificate) -> Path:
+    def find_path(self, leaf: ParsedCertificate) -> Path:
         """Return the first valid path, or raise the most telling of the refusals."""
         is_root = any(root.encoded == leaf.encoded for root in self._roots)
         for path in [(leaf,)] if is_root else self._paths_from((leaf,)):
@@ -99,15 +104,19 @@ class _Search:
                 self._refusals.insert(0, error)
             else:
                 return path
-        self._refusals.append(ChainError(Reason.UNKNOWN_AUTHORITY, _UNKNOWN_AUTHORITY))
-        raise min(self._refusals, key=lambda each: each.reason is Reason.UNKNOWN_AUTHORITY)
+        self._refusals.append(ChainError(ChainErrorReason.UNKNOWN_AUTHORITY, _UNKNOWN_AUTHORITY))
+        raise min(
+            self._refusals, key=lambda each: each.reason is ChainErrorReason.UNKNOWN_AUTHORITY
+        )
 
     def _paths_from(self, path: Path) -> Iterator[Path]:
         for is_root, pool in ((True, self._roots), (False, self._intermediates)):
-            for issuer in _candidates(path[-1], pool):
+            for issuer in _candidate_issuers(path[-1], pool):
                 self._candidates_left -= 1
                 if self._candidates_left < 0:
-                    raise ChainError(Reason.REJECTED, "signature check attempts limit reached")
+                    raise ChainError(
+                        ChainErrorReason.REJECTED, "signature check attempts limit reached"
+                    )
                 if _is_in_path(issuer, path):
                     continue
                 try:
@@ -123,28 +132,32 @@ class _Search:
 
     def _check_path(self, path: Path) -> None:
         if not all(each.may_serve for each in path):
-            raise ChainError(Reason.WRONG_USAGE, "certificate specifies an incompatible key usage")
+            raise ChainError(
+                ChainErrorReason.WRONG_USAGE, "certificate specifies an incompatible key usage"
+            )
         if not has_valid_policies(path):
-            raise ChainError(Reason.NO_POLICY, "the chain has invalid policies")
+            raise ChainError(ChainErrorReason.NO_POLICY, "the chain has invalid policies")
         for depth, ca in enumerate(path):
             if ca.has_name_constraints:
                 for below in path[:depth]:
                     self._check_names(below, ca)
 
-    def _check_names(self, below: Certificate, ca: Certificate) -> None:
+    def _check_names(self, below: ParsedCertificate, ca: ParsedCertificate) -> None:
         names = len(below.names) + len(below.encoded_names) // _BYTES_PER_NAME
         limits = len(ca.permitted) + len(ca.excluded) + len(ca.encoded) // _BYTES_PER_NAME
         self._comparisons_left -= names * (1 + limits)
         if self._comparisons_left < 0:
-            raise ChainError(Reason.REJECTED, "too many names and name constraints")
+            raise ChainError(ChainErrorReason.REJECTED, "too many names and name constraints")
         try:
             check_constraints(below.names, ca.permitted, ca.excluded)
         except ValueError as error:
             why = "a root or intermediate certificate is not authorized to sign for this name"
-            raise ChainError(Reason.NAME_NOT_PERMITTED, f"{why}: {error}") from error
+            raise ChainError(ChainErrorReason.NAME_NOT_PERMITTED, f"{why}: {error}") from error
 
 
-def _candidates(child: Certificate, pool: Sequence[Certificate]) -> list[Certificate]:
+def _candidate_issuers(
+    child: ParsedCertificate, pool: Sequence[ParsedCertificate]
+) -> list[ParsedCertificate]:
     """Return possible issuers in Go's order, so that both searches meet their bound alike."""
     wanted = child.issuer_key_id
     return sorted(
@@ -153,7 +166,7 @@ def _candidates(child: Certificate, pool: Sequence[Certificate]) -> list[Certifi
     )
 
 
-def _is_in_path(issuer: Certificate, path: Path) -> bool:
+def _is_in_path(issuer: ParsedCertificate, path: Path) -> bool:
     """Tell whether `issuer` would close a loop, also as a copy that another CA has signed."""
     for each in path:
         if (each.subject, each.key_info) == (issuer.subject, issuer.key_info):
@@ -164,31 +177,33 @@ def _is_in_path(issuer: Certificate, path: Path) -> bool:
     return False
 
 
-def _check_issuer(issuer: Certificate, path: Path, *, is_root: bool) -> None:
+def _check_issuer(issuer: ParsedCertificate, path: Path, *, is_root: bool) -> None:
     child = path[-1]
     is_old_root = is_root and issuer.version < 3  # it cannot have extensions
     if not ((issuer.is_ca or is_old_root) and issuer.may_sign_certificates):
-        raise _unknown_authority("it may not sign certificates")
+        raise _unknown_authority_error("it may not sign certificates")
     try:
         check_signature(issuer.key, child.algorithm, child.signature, child.signed_part)
     except ValueError as error:
-        raise _unknown_authority(str(error)) from error
+        raise _unknown_authority_error(str(error)) from error
     if issuer.max_path_length is not None and len(path) - 1 > issuer.max_path_length:
-        raise ChainError(Reason.PATH_TOO_LONG, "too many intermediates for path length constraint")
+        raise ChainError(
+            ChainErrorReason.PATH_TOO_LONG, "too many intermediates for path length constraint"
+        )
 
 
-def _unknown_authority(why: str) -> ChainError:
+def _unknown_authority_error(why: str) -> ChainError:
     hint = f"a certificate has the issuer's name, but {why}"
-    return ChainError(Reason.UNKNOWN_AUTHORITY, f"{_UNKNOWN_AUTHORITY} ({hint})")
+    return ChainError(ChainErrorReason.UNKNOWN_AUTHORITY, f"{_UNKNOWN_AUTHORITY} ({hint})")
 
 
-def _check_validity(certificate: Certificate, now: datetime) -> None:
+def _check_validity(certificate: ParsedCertificate, now: datetime) -> None:
     if certificate.has_unhandled_extension:
-        raise ChainError(Reason.UNHANDLED_EXTENSION, "unhandled critical extension")
+        raise ChainError(ChainErrorReason.UNHANDLED_EXTENSION, "unhandled critical extension")
     if now < certificate.not_before:
-        reason, side, bound = Reason.NOT_YET_VALID, "before", certificate.not_before
+        reason, side, bound = ChainErrorReason.NOT_YET_VALID, "before", certificate.not_before
     elif now > certificate.not_after:
-        reason, side, bound = Reason.EXPIRED, "after", certificate.not_after
+        reason, side, bound = ChainErrorReason.EXPIRED, "after", certificate.not_after
     else:
         return
     when = f"current time {now:%Y-%m-%dT%H:%M:%SZ} is {side} {bound:%Y-%m-%dT%H:%M:%SZ}"

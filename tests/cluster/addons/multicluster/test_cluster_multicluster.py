@@ -388,6 +388,8 @@ def test_switching_off_and_the_cleanup_of_uninstall_leave_nothing(sides):
     for side in sides:
         layout = state.running(side.lab.name)
         side.lab("stop", "master-1", "addon-multicluster")
-        addons.write_manifests(components.machine(layout, layout.of(Role.MASTER)[0]).manifests, ())
+        addons.write_manifests(
+            components.machine(layout, layout.of(Role.MASTER)[0]).manifests_directory, ()
+        )
     for side in sides:
         until(lambda side=side: not side.remains() and not side.objects(), "the add-on's end")

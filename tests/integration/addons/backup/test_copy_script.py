@@ -37,7 +37,7 @@ class Pod:
         environment = self.environment | {"RESTIC_PASSWORD": "right"}
         return subprocess.check_output(["restic", "--no-cache", *arguments], env=environment)
 
-    def __call__(self, step: str, password: str = "right", **variables: str) -> pods.Outcome:  # noqa: S107
+    def __call__(self, step: str, password: str = "right", **variables: str) -> pods.PodOutcome:  # noqa: S107
         shutil.rmtree(self.root / "tmp", ignore_errors=True)
         (self.root / "tmp").mkdir()
         (self.root / "password/once").write_text(password)
@@ -47,7 +47,7 @@ class Pod:
         done = subprocess.run([*confined, "sh", SCRIPT], env=environment, check=False)
         return pods.parse_outcome(done.returncode, (self.root / "dev/termination-log").read_text())
 
-    def save(self) -> pods.Report:
+    def save(self) -> pods.ScriptReport:
         """Save the directory, and leave it empty."""
         self.stock("init")
         outcome = self("save", HOST="h", TAGS="t")
@@ -147,7 +147,7 @@ def test_a_damaged_file_is_named_and_the_others_are_kept_until_that_is_accepted(
 
 def test_verification_passes_a_good_backup_finds_each_fault_and_leaves_nothing(pod: Pod) -> None:
     pack = pod.photos()
-    assert pod("verify") == pods.Outcome(0, "", pods.Report())
+    assert pod("verify") == pods.PodOutcome(0, "", pods.ScriptReport())
     assert "wrong password" in pod("verify", password="wrong").said
     flip(pack)
     assert pod("verify").report.damaged_files == 1

@@ -39,7 +39,7 @@ def test_restic_saves_nothing_of_an_input_that_fails(tmp_path: Path) -> None:
 
     async def main() -> None:
         with pytest.raises(ResticError, match=r"restic snapshots: .*config"):
-            await restic.snapshots()
+            await restic.list_snapshots()
         await restic.run("init")
         with pytest.raises(TaskError):
             await restic.run("backup", "--stdin", stdin=half())

@@ -1,6 +1,6 @@
 """A chart cannot make helm read the master's files or run a program.
 
-Each chart or file is first given to a helm that is not confined, which must fall for it.
+Each chart or file is first given to a helm that is not sandboxed_helm, which must fall for it.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ import pytest
 
 from support.clusters import helm
 from wherry.addons.helm.inputs import REGISTRY_CONFIG
-from wherry.addons.helm.program import HelmError, confined
+from wherry.addons.helm.program import HelmError, sandboxed_helm
 from wherry.addons.helm.views import BlockedError
 from wherry.system.confine import USER
 from wherry.system.jail import remove_leftovers
@@ -26,8 +26,8 @@ from wherry.system.jail import remove_leftovers
 PRIVATE = "only-the-master-knows"
 WITHOUT_ROOT = """
 import asyncio, sys
-from wherry.addons.helm.program import HelmError, confined
-with confined() as helm:
+from wherry.addons.helm.program import HelmError, sandboxed_helm
+with sandboxed_helm() as helm:
     helm.give({"chart.tgz": sys.stdin.buffer.read()})
     try:
         asyncio.run(helm.run("template", "chart.tgz"))
@@ -58,8 +58,8 @@ def errors(directory, files, *arguments):
     yield subprocess.run(
         command, cwd=directory, env=settings, capture_output=True, text=True, check=False
     ).stderr
-    with confined() as jailed, pytest.raises(HelmError) as caught:  # noqa: PT012
-        jailed.give(files)
+    with sandboxed_helm() as jailed, pytest.raises(HelmError) as caught:  # noqa: PT012
+        jailed.write_input_files(files)
         asyncio.run(jailed.run(*arguments))
     yield str(caught.value)
 
@@ -138,7 +138,7 @@ def test_helm_has_no_privileges_and_ends_with_its_pass(public):
         assert re.search(r"Max data size +2147483648 ", limits), limits
         return process, {key: value.split() for key, _, value in lines}, files
 
-    with confined() as jailed:
+    with sandboxed_helm() as jailed:
         process, status, files = asyncio.run(story(jailed))
     assert set(status["Uid"]) == {str(os.geteuid() or USER)}
     assert (int(status["CapPrm"][0], 16), status["NoNewPrivs"]) == (0, ["1"])
@@ -154,7 +154,7 @@ def test_no_helm_or_one_that_is_a_wrapper(tmp_path, monkeypatch, script, reason)
     if script:
         (tmp_path / "helm").write_text(script)
         (tmp_path / "helm").chmod(0o755)
-    with pytest.raises(BlockedError) as caught, confined() as jailed:
+    with pytest.raises(BlockedError) as caught, sandboxed_helm() as jailed:
         asyncio.run(jailed.check_version())
     assert caught.value.reason == reason
 

@@ -14,8 +14,14 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from support.network.ingress_rig import CLOCK, Rig, change_under_load, ingress_rig
 from support.waiting import eventually
 from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.haproxy.archive import pack
-from wherry.addons.ingress.table import STANDARD_PORTS, Action, Certificate, Match, Rule
+from wherry.addons.ingress.haproxy.archive import pack_config_archive
+from wherry.addons.ingress.table import (
+    STANDARD_PORTS,
+    Certificate,
+    RequestMatch,
+    RoutingAction,
+    Rule,
+)
 from wherry.api import kinds
 from wherry.api.gateway import GATEWAY, GROUP
 from wherry.client.fake import FakeApi
@@ -95,8 +101,8 @@ def test_the_last_rules_stay_while_the_archive_is_torn_or_refused(capfd):
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("a")
             part, said = rig.directory / "part-0", []
-            invalid = Rule("a", 80, Match(path_type="regex", path="("), Action())
-            refused = pack((*STANDARD_PORTS, invalid), rig.setup).data
+            invalid = Rule("a", 80, RequestMatch(path_type="regex", path="("), RoutingAction())
+            refused = pack_config_archive((*STANDARD_PORTS, invalid), rig.setup).data
             for data in (part.read_bytes()[:-9], refused):
                 atomic_write(part, data)
                 killed = haproxy.pid
@@ -117,8 +123,8 @@ def test_a_certificate_that_only_haproxy_refuses_holds_up_no_change(capfd):
             await rig.switch("a")
             broken = Certificate("Ingress/shop/x", 443, "x", "no PEM")
             for status in (401, 403):
-                rule = Rule("Ingress/shop/x", 443, Match(), Action(status=status))
-                archive = pack((*STANDARD_PORTS, broken, rule), rig.setup)
+                rule = Rule("Ingress/shop/x", 443, RequestMatch(), RoutingAction(status=status))
+                archive = pack_config_archive((*STANDARD_PORTS, broken, rule), rig.setup)
                 atomic_write(rig.directory / "part-0", archive.data)
                 await eventually(lambda: haproxy.version == archive.version)  # noqa: B023
                 while (seen := await rig.ask("https://x/"))["status"] != str(status):

@@ -12,8 +12,8 @@ from support.network.ingress_rig import ingress_rig
 from support.search import sized
 from wherry.addons.ingress import pattern
 from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.haproxy.text import regex
-from wherry.addons.ingress.table import Match, path_pattern
+from wherry.addons.ingress.haproxy.text import bounded_regex
+from wherry.addons.ingress.table import RequestMatch, path_pattern
 
 pytestmark = pytest.mark.needs("haproxy")
 PIECES = (
@@ -58,14 +58,14 @@ def test_haproxy_compiles_what_is_accepted(tmp_path):
     }
     texts |= {f"[{each}]" for each in texts}
     texts |= {f"({each}){{{n}}}" for each in ("a", "[ab]+", "(a|b){9}") for n in range(0, 9999, 70)}
-    accepted = [pattern.checked(each) for each in USUAL]
+    accepted = [pattern.validate_regex(each) for each in USUAL]
     for text in sorted(texts):
         with suppress(ValueError):
-            accepted.append(pattern.checked(text))
+            accepted.append(pattern.validate_regex(text))
     assert len(accepted) > len(texts) / 20
-    matches = (Match(path_type="regex-prefix", path=each) for each in accepted)
+    matches = (RequestMatch(path_type="regex-prefix", path=each) for each in accepted)
     lines = (
-        f"  acl a{n} path -m reg -- {regex(f'(?!{path_pattern(m)})')}\n"
+        f"  acl a{n} path -m reg -- {bounded_regex(f'(?!{path_pattern(m)})')}\n"
         for n, m in enumerate(matches)
     )
     for batch in iter(lambda: "".join(islice(lines, 4000)), ""):

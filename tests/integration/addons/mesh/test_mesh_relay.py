@@ -24,7 +24,7 @@ async def listeners(folder) -> set[str]:
     options = [("grpc.use_local_subchannel_pool", 1)]
     async with asyncio.timeout(120), grpc.aio.insecure_channel(f"unix:{link}", options) as channel:
         await channel.channel_ready()
-        call = stream.call(channel)
+        call = stream.open_xds_stream(channel)
         await call.write(DeltaDiscoveryRequest(type_url=LISTENER))
         return {each.name for each in (await call.read()).resources}
 
@@ -32,7 +32,7 @@ async def listeners(folder) -> set[str]:
 async def answer_to(rig, user, group) -> grpc.StatusCode:
     target, options = f"127.0.0.1:{rig.port}", [("grpc.use_local_subchannel_pool", 1), NO_RETRIES]
     async with grpc.aio.secure_channel(target, rig.credentials(user, group), options) as channel:
-        return await stream.call(channel).code()
+        return await stream.open_xds_stream(channel).code()
 
 
 def test_a_node_serves_its_own_pods_and_goes_on_without_pilot(tmp_path_factory):
@@ -48,7 +48,7 @@ def test_a_node_serves_its_own_pods_and_goes_on_without_pilot(tmp_path_factory):
             mine, theirs = (each["metadata"]["uid"] for each in rig.api.objects(kinds.POD))
             await rig.start_pilot()
             await rig.start_relay()
-            folder = await rig.relay.open(mine, "a.shop")
+            folder = await rig.relay.serve_sidecar(mine, "a.shop")
             first = await listeners(folder)
             assert {"inbound", "outbound", "10.96.0.1_80"} <= first
             saved = (folder.parent / "checkpoint").read_bytes()
@@ -67,7 +67,7 @@ def test_a_node_serves_its_own_pods_and_goes_on_without_pilot(tmp_path_factory):
             await eventually(stands_back)
             await rig.start_relay()
             assert await listeners(folder) == first
-            await rig.relay.close(mine)
+            await rig.relay.stop_sidecar(mine)
             assert not folder.exists()
 
     asyncio.run(story())

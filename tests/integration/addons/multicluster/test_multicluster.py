@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from support.clusters.hollow import NODES, hollow_cluster
 from support.waiting import until
-from wherry.addons.multicluster.token import Token, parse
+from wherry.addons.multicluster.token import InvitationToken, parse
 from wherry.addons.multicluster.views import SERVICE_EXPORT
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.api.objects.service import derived_name
@@ -96,7 +96,7 @@ def test_what_cannot_be_exported_or_imported_says_why(client):
 def test_the_commands_refuse_what_cannot_work(wherry, client):
     text = wherry("link", "a", "--endpoint", "a.test", "--endpoint", "[2001:db8::1]:9").strip()
     assert parse(text).endpoints == ("a.test:51830", "[2001:db8::1]:9")
-    foreign = Token("f" * 16, KEY, KEY, ("a.test:1",), 1 << 35)
+    foreign = InvitationToken("f" * 16, KEY, KEY, ("a.test:1",), 1 << 35)
     for arguments, error in {
         ("link", "a"): "there is a link a",
         ("link", "local"): "not 'local'",
@@ -109,7 +109,12 @@ def test_the_commands_refuse_what_cannot_work(wherry, client):
         ("link", "b", "--token", text): "this cluster created the token",
         ("link", "b", "--token", text[:-9]): "damaged",
         ("link", "b", "--token", text, "--port", "1"): "belong to the command that makes",
-        ("link", "b", "--token", Token("f" * 16, KEY, KEY, ("a:1",), 1).text): "has expired",
+        (
+            "link",
+            "b",
+            "--token",
+            InvitationToken("f" * 16, KEY, KEY, ("a:1",), 1).text,
+        ): "has expired",
         ("unlink", "b"): "the links are: a",
     }.items():
         with pytest.raises(ConfigError, match=error):

@@ -107,7 +107,7 @@ def test_recursive_read_only_covers_a_mount_below(play: Play) -> None:
 
 def test_strict_groups_a_cdi_device_and_the_pause_image(play: Play) -> None:
     class Device(PodPlugin):
-        async def edits(self, *_) -> ContainerEdits:
+        async def container_edits(self, *_) -> ContainerEdits:
             return ContainerEdits(cdi_devices=("example.test/gpu=a",))
 
     async def scenario(world: World) -> None:

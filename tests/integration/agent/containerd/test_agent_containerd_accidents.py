@@ -17,7 +17,7 @@ from wherry.agent.node.eviction.evictor import EvictionPolicy
 from wherry.agent.node.resources import ResourceSettings
 from wherry.api.kinds import EVENT, NODE, POD
 from wherry.host.policy_request import SOCKET
-from wherry.process.health import Health, problems
+from wherry.process.health import Health, fetch_problems
 from wherry.proxy.policy.server import serve
 
 DETACH = 2
@@ -114,13 +114,13 @@ def test_an_agent_says_that_its_disk_takes_no_writes(
             with fault(disk):
                 no_thresholds = ResourceSettings(eviction=EvictionPolicy(thresholds=()))
                 await world.start(root=disk, resources=no_thresholds)
-                world.agent.report_to(health)
+                world.agent.register_health_checks(health)
                 await eventually(lambda: world.api.objects(NODE) and remedy in pressure())
-                assert (await problems(port))["disk"] == pressure()
+                assert (await fetch_problems(port))["disk"] == pressure()
             if fault is read_only:  # once is enough: it takes a period of the check
                 await world.until(await world.run(), ready)
                 await eventually(lambda: "can be written again" in caplog.text)
-                assert "disk" not in await problems(port)
+                assert "disk" not in await fetch_problems(port)
                 assert caplog.text.count("no pod can start") == 1
 
     play(scenario)

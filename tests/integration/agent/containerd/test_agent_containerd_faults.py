@@ -43,7 +43,7 @@ def test_a_killed_agent_readopts_everything(play: Play) -> None:
         def logs() -> list[Path]:
             return list((world.host.directory / "logs").glob(f"default_{goes}_*"))
 
-        await eventually(lambda: not (agent.find("default", goes) or logs()))
+        await eventually(lambda: not (agent.find_worker("default", goes) or logs()))
 
     play(scenario)
 
@@ -77,7 +77,7 @@ def test_with_all_masters_dead_a_fresh_agent_restarts_what_crashes(play: Play) -
         agent = world.agent.agent
 
         def attempt() -> int:
-            worker = agent.find("default", name)
+            worker = agent.find_worker("default", name)
             running = [] if worker is None else worker.runtime.containers
             return max((c.attempt for c in running if c.started_at), default=-1)
 
@@ -161,7 +161,7 @@ def test_pods_run_again_after_a_reboot_while_every_master_is_dead(play: Play) ->
         agent = world.agent.agent
 
         def runs() -> bool:
-            worker = agent.find("default", name)
+            worker = agent.find_worker("default", name)
             containers = worker.runtime.containers if worker is not None else ()
             return any(c.attempt == 1 and c.started_at for c in containers)
 

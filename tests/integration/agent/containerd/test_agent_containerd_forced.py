@@ -61,7 +61,7 @@ def test_a_device(play):
         directory = world.agent.storage.kubelet_dir / "device-plugins"
 
         def offered():
-            return world.agent.resources.offer().allocatable.get(RESOURCE) == 1
+            return world.agent.resources.resource_status().allocatable.get(RESOURCE) == 1
 
         async with serving(directory, "a"):
             await eventually(offered)

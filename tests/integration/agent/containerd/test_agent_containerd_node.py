@@ -66,7 +66,9 @@ def test_a_static_pod_and_its_mirror(play: Play, monkeypatch: pytest.MonkeyPatch
         write("one")
         await world.start()
         agent = world.agent.agent
-        await eventually(lambda: (w := agent.find("default", "web-n1")) and w.runtime.containers)
+        await eventually(
+            lambda: (w := agent.find_worker("default", "web-n1")) and w.runtime.containers
+        )
         await world.kill()
         world.api.dead = False
         file.write_text("kind: [")
@@ -139,7 +141,7 @@ def test_a_pod_that_is_deleted_while_it_is_made_leaves_nothing(play: Play, tasks
         )
         await world.api.delete(POD, name, "default", grace_s=0)
         await eventually(
-            lambda: not (world.agent.agent.find("default", name) or world.host._processes())
+            lambda: not (world.agent.agent.find_worker("default", name) or world.host._processes())
         )
         assert (
             "context canceled" not in (directory / "containerd.log").read_text().partition(uid)[2]
@@ -228,4 +230,4 @@ async def upload(world: World, archive: Path, *images: ArchivedImage) -> str:
     credentials = StaticCredentials(certificate=admin.cert, key=admin.key)
     config = ClientConfig(f"https://127.0.0.1:{world.agent.server.port}", admin.ca, credentials)
     async with RestApi(config) as api:
-        return await image_archive.upload(api, "", archive, images)
+        return await image_archive.upload_archive(api, "", archive, images)

@@ -45,7 +45,9 @@ def test_a_new_pod_waits_for_the_proxy(play: Play, monkeypatch: pytest.MonkeyPat
 def test_the_proxy_is_told_of_a_sandbox_whose_pod_is_gone(play: Play) -> None:
     async def story(w: World) -> None:
         directory, agent = w.host.directory / "forced", w.agent.agent
-        agent.plugins.append(policy_gate.PolicyGate(directory, "n1", agent.pods, agent.addresses))
+        agent.plugins.append(
+            policy_gate.PolicyGate(directory, "n1", agent.pods, agent.pod_ips_in_use)
+        )
         asked: list[PolicyRequest] = []
 
         async def enforce(request: PolicyRequest) -> str:

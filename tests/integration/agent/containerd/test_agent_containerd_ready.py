@@ -17,14 +17,14 @@ def test_the_agent_is_ready_only_once_its_node_exists(play: Play, monkeypatch) -
 
         async def restart() -> None:
             async def listed() -> bool:
-                return "listed" not in (world.agent.unready() or "")
+                return "listed" not in (world.agent.not_ready_reason() or "")
 
             await world.kill()
             await world.start()
             await eventually(listed)
 
         async def ready() -> bool:
-            return world.agent.unready() is None
+            return world.agent.not_ready_reason() is None
 
         await world.agent.agent.heartbeat.registered.wait()
         monkeypatch.setattr(world.api, "create", refusing)
@@ -32,7 +32,7 @@ def test_the_agent_is_ready_only_once_its_node_exists(play: Play, monkeypatch) -
         await eventually(ready, what="a known Node needs no write")
         await world.api.delete(NODE, "n1")
         await restart()
-        assert world.agent.unready() == "the Node is not registered yet"
+        assert world.agent.not_ready_reason() == "the Node is not registered yet"
         monkeypatch.undo()
         await eventually(ready)
 

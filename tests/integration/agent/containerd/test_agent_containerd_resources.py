@@ -24,7 +24,7 @@ WAIT = "trap 'exit 0' TERM; echo up; sleep 1000 & wait"
 
 
 async def restart(world: World, flags: ResourceFlags, **config: Any) -> None:
-    settings = flags.settings()
+    settings = flags.parse_settings()
     quick = replace(settings.eviction, period_s=0.1, transition_s=0)
     await world.kill()
     await world.start(resources=replace(settings, eviction=quick), **config)
@@ -42,7 +42,7 @@ def write(mebibytes: int, path: str = "/v/x") -> str:
 async def evicted(world: World, name: str) -> str:
     status = (await world.until(name, lambda p: phase(p) == "Failed"))["status"]
     assert status["reason"] == "Evicted"
-    await eventually(lambda: not world.agent.resources.offer().pressures)
+    await eventually(lambda: not world.agent.resources.resource_status().pressures)
     return str(status["message"])
 
 
@@ -97,7 +97,7 @@ def test_limits_shrink_but_not_below_what_is_used(play: Play) -> None:
 
         def limits() -> tuple[int, int]:
             path = f"{world.host.cgroup_root}/kubepods/pod{pod['metadata']['uid']}"
-            cgroup = KernelCounters().cgroup(path)
+            cgroup = KernelCounters().cgroup_stats(path)
             return cgroup.quota_us, cgroup.limit_bytes >> 20
 
         large = {"resources": {"limits": {"cpu": "900m", "memory": "64Mi"}}}
@@ -165,7 +165,9 @@ def test_a_pod_with_a_device_as_operators_see_it(play: Play) -> None:
             "readinessProbe": {"exec": {"command": ["ls", "/v/x"]}, "periodSeconds": 1},
         }
         async with serving(world.agent.storage.kubelet_dir / "device-plugins", "ab"):
-            await eventually(lambda: world.agent.resources.offer().allocatable.get(RESOURCE) == 2)
+            await eventually(
+                lambda: world.agent.resources.resource_status().allocatable.get(RESOURCE) == 2
+            )
             script = f"busybox head -c 8192 /dev/$ZEROS >/v/y && busybox mv /v/y /v/x; {WAIT}"
             name = await world.run(script, resources={"limits": {"memory": "64Mi"}}, **spec)
             pod = await world.until(name, ready)

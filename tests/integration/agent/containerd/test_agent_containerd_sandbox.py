@@ -25,7 +25,9 @@ def test_no_container_starts_without_its_volume(play: Play, volume: str, sandbox
         )
         await eventually(lambda: "FailedMount" in w.reasons(name))
         await w.until(name, lambda pod: waiting(pod) == "ContainerCreating")
-        made = await w.agent.agent.runtime.pod_status(w.agent.agent.find("default", name).ref)
+        made = await w.agent.agent.runtime.pod_status(
+            w.agent.agent.find_worker("default", name).ref
+        )
         assert (len(made.sandboxes), made.containers) == (sandboxes, ())
         await w.put(CONFIG_MAP, "ca", data={"ca.crt": " authority\n"})
         await w.until(name, lambda pod: phase(pod) == "Running")
@@ -47,10 +49,10 @@ def test_only_a_network_namespace_of_no_sandbox_is_removed(play: Play, monkeypat
         of_pods, forgotten = there(), directory / "cni-forgotten"
         forgotten.touch()
         await asyncio.to_thread(subprocess.check_call, ["unshare", f"--net={forgotten}", "true"])
-        assert netns._unused(directory) == {forgotten}
+        assert netns._unused_namespaces(directory) == {forgotten}
         # From here on as if the pause process had died: the sandbox alone keeps its namespace.
-        monkeypatch.setattr(netns, "_unused", lambda _: there())
-        sweeper = netns.ForgottenNamespaces(runtime, LinuxMounter().unmount)
+        monkeypatch.setattr(netns, "_unused_namespaces", lambda _: there())
+        sweeper = netns.LeakedNetnsCleaner(runtime, LinuxMounter().unmount)
         await sweeper.sweep()
         runtime.sandboxes_starting += 1
         await sweeper.sweep()

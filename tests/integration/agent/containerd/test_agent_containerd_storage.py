@@ -19,7 +19,7 @@ from support.controllers.storage_story import CLAIM, VOLUME, Masters, claim_spec
 from support.objects.agent import phase
 from support.waiting import eventually
 from wherry.agent.storage import tree
-from wherry.agent.storage.drivers.built_in import discard
+from wherry.agent.storage.drivers.built_in import unmount_and_remove
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.agent.storage.projection import MountError
@@ -44,22 +44,22 @@ def test_a_removal_never_crosses_a_mount(containerd: ContainerdHost) -> None:
         directory.mkdir(parents=True)
     (host / "file").write_text("kept")
     mounter.bind(host, volume / "a b/mounted")
-    assert tree.measure(volume)[1] == 1
+    assert tree.measure_tree(volume)[1] == 1
     for path in (volume, volume / "a b/mounted"):
         with pytest.raises(OSError, match=r"not empty|busy"):
             tree.remove_tree(path)
-    discard(volume, mounter)
+    unmount_and_remove(volume, mounter)
     assert not volume.exists()
     assert (host / "file").read_text() == "kept"
 
 
 def test_fs_group_on_a_read_only_file_system_is_skipped(containerd: ContainerdHost) -> None:
     mounter, path = LinuxMounter(), containerd.directory / "read-only"
-    mounter.tmpfs(path)
+    mounter.mount_tmpfs(path)
     try:
         (path / "file").touch()
         run("mount", "-o", "remount,ro", path)
-        tree.give_to_group(path, 2000, "Always")
+        tree.apply_fs_group(path, 2000, "Always")
         assert (path / "file").stat().st_gid == 0
     finally:
         mounter.unmount(path)
@@ -72,7 +72,7 @@ def test_a_tmpfs_stays_out_of_swap_where_the_kernel_can(containerd: ContainerdHo
         ["mount", "-t", "tmpfs", "-onoswap", "t", path], check=False
     ).returncode
     mounter.unmount(path)
-    mounter.tmpfs(path)
+    mounter.mount_tmpfs(path)
     options = run("findmnt", "--noheadings", "-o", "OPTIONS", path)
     mounter.unmount(path)
     assert ("noswap" in options) == can

@@ -255,8 +255,8 @@ def test_routes(run):
 
         async def have_latencies():  # Envoy updates counters at once, and histograms every 5 s
             later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
-            pair = graph.read(caller, metrics, 0), graph.read(caller, later, 1)
-            edges[:] = [e for e in graph.edges([pair]) if e.subset]
+            pair = graph.parse_scrape(caller, metrics, 0), graph.parse_scrape(caller, later, 1)
+            edges[:] = [e for e in graph.compute_traffic_edges([pair]) if e.subset]
             return all(e.median_ms is not None for e in edges)
 
         await eventually(have_latencies, within_s=30, what=edges)

@@ -14,7 +14,7 @@ from grpc_health.v1 import health, health_pb2_grpc
 
 from support.network.netns_lab import lab
 from wherry.agent.plugins.interface import StartError
-from wherry.agent.plugins.sidecar import Masters, Sidecars
+from wherry.agent.plugins.sidecar import PilotEndpoints, SidecarPlugin
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, Sandbox
@@ -43,7 +43,7 @@ def pod(annotations=None) -> Pod:
 
 
 async def redirect(place, directory, annotations=None, *, dual=True) -> None:
-    plugin = Sidecars(directory / "mesh", OneSandbox(place.path), Masters(), Random(1))
+    plugin = SidecarPlugin(directory / "mesh", OneSandbox(place.path), PilotEndpoints(), Random(1))
     more = (place.address6,) if dual else ()
     sandbox = Sandbox("s", PodRef("u", "n", "p"), 0, True, 0, place.address, additional_ips=more)
     await plugin.sandbox_ready(pod(annotations), sandbox)

@@ -23,7 +23,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Range, Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Connection, Handler, Sockets
+from wherry.store.rpc.net import Connection, ConnectionHandler, SocketNetwork
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ ETCDCTL_PATIENT: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class CountedSockets(Sockets):
+class CountedSockets(SocketNetwork):
     """Sockets that know which of their connections are open.
 
     Over TLS a connection ends when its peer has said so too; a loop that is closed before that
@@ -54,12 +54,12 @@ class CountedSockets(Sockets):
 
     connections: list["_Counted"] = field(default_factory=list)
 
-    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+    async def dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
         """See `Network`."""
         counted = _Counted(handler, self.connections)
         self.connections.append(counted)
         try:
-            return await Sockets.dial(self, endpoint, counted)
+            return await SocketNetwork.dial(self, endpoint, counted)
         except BaseException:
             counted.forget()
             raise
@@ -74,14 +74,14 @@ class CountedSockets(Sockets):
 class _Counted:
     """A handler that takes its connection off the list when it ends."""
 
-    def __init__(self, handler: Handler, connections: list["_Counted"]) -> None:
+    def __init__(self, handler: ConnectionHandler, connections: list["_Counted"]) -> None:
         self.frames = handler.frames
         self._handler = handler
         self._connections = connections
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         self.forget()
-        self._handler.closed()
+        self._handler.on_closed()
 
     def forget(self) -> None:
         if self in self._connections:
@@ -193,13 +193,13 @@ class Processes:
 
     def pinned(self, name: str, *, timeout_s: float = 10.0) -> StoreClient:
         """Return a client that asks this member only."""
-        network = Sockets(client_tls=client_context(self.tls("admin")))
+        network = SocketNetwork(client_tls=client_context(self.tls("admin")))
         return StoreClient([self.socket(name)], network, Random(), timeout_s=timeout_s)
 
     def client(self, first: str | None = None, *, timeout_s: float = 10.0) -> StoreClient:
         """Return a client that prefers a member."""
         names = sorted(self.names, key=lambda name: name != first)
-        network = Sockets(client_tls=client_context(self.tls("admin")))
+        network = SocketNetwork(client_tls=client_context(self.tls("admin")))
         return StoreClient(
             [self.socket(name) for name in names], network, Random(), timeout_s=timeout_s
         )

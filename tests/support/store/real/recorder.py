@@ -25,13 +25,13 @@ from support.store.real.process import Processes
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     KeyValue,
     Put,
     Range,
     Store,
-    Target,
 )
 from wherry.store.mvcc.entry import SessionExpiredError
 from wherry.store.rpc.client import StoreClient
@@ -123,9 +123,9 @@ class Client:
                 assert isinstance(one.argument, tuple)
                 expected, new = one.argument
                 holds = (
-                    Compare(key, Target.VERSION, "=", 0)
+                    Compare(key, CompareTarget.VERSION, "=", 0)
                     if expected is None
-                    else Compare(key, Target.VALUE, "=", str(expected).encode())
+                    else Compare(key, CompareTarget.VALUE, "=", str(expected).encode())
                 )
                 return (await self._store.txn([holds], [Put(key, str(new).encode())])).succeeded
             case _:

@@ -4,9 +4,25 @@ import msgspec
 import pytest
 import yaml
 
-from wherry.addons.acme.decide import ISSUER_NAME, SERVER, Secret, World, begun, decide, problem
+from wherry.addons.acme.decide import (
+    ISSUER_NAME,
+    SERVER,
+    AcmeSnapshot,
+    Secret,
+    decide_order,
+    failing_certificate_line,
+    record_order_attempt,
+)
 from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
-from wherry.addons.acme.wishes import Claim, Ingress, Wish, claims, fences, rival, wishes
+from wherry.addons.acme.wishes import (
+    DesiredCertificate,
+    HostClaim,
+    Ingress,
+    collect_desired_certificates,
+    collect_host_claims,
+    find_rival_namespace,
+    hosts_by_fenced_namespace,
+)
 from wherry.api.gateway import Gateway, HttpRoute
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.objects.acme import CertificateStatus, ManagedCertificate
@@ -43,11 +59,11 @@ def held(key=PAIR.key, **notes):
 
 def decided(old=NEW, hosts=("a.test",), **changes):
     usual = {"now_s": NOW, "issuers": {"ca": issuer()}, "secrets": {}, "served": set()}
-    world = World(**{**usual, "entrance": True, "running": frozenset(), **changes})
-    return decide("n/s", Wish("ca", {}, list(hosts)), old, world)
+    world = AcmeSnapshot(**{**usual, "entrance": True, "running": frozenset(), **changes})
+    return decide_order("n/s", DesiredCertificate("ca", {}, list(hosts)), old, world)
 
 
-OTHERS = {Claim("a.test", ("other",))}
+OTHERS = {HostClaim("a.test", ("other",))}
 
 
 @pytest.mark.parametrize(
@@ -84,18 +100,20 @@ def test_orders_that_fail_get_rarer_and_a_changed_one_is_made_at_once():
         decision = decided(old, now_s=NOW + 60 * minute, issuers=issuers)
         if decision.due:
             minutes.append(minute)
-            last = begun(old.last_order, decision.order, NOW + 60 * minute)
+            last = record_order_attempt(old.last_order, decision.order, NOW + 60 * minute)
             old = CertificateStatus(last_order=last)
     assert minutes == [0, 2, 6, 14, 30, 62, 126, 254, 510, 990, 1470]
     assert decided(old, hosts=["b.test"]).due
     assert decided(old, issuers={"ca": issuer(email="c@d.test")}).due
-    assert begun(last, decision.order, NOW + 60 * DAY).attempts == 1
+    assert record_order_attempt(last, decision.order, NOW + 60 * DAY).attempts == 1
 
 
 def test_status_warns_of_a_failure_and_of_a_certificate_that_nobody_renews():
     def said(days, **given):
         status = msgspec.convert(decided(secrets=held(), **given).status, CertificateStatus)
-        return problem({"n/s": ManagedCertificate(status=status)}, NOW + days * DAY)
+        return failing_certificate_line(
+            {"n/s": ManagedCertificate(status=status)}, NOW + days * DAY
+        )
 
     assert said(74) is None
     assert "ends at 2027-04-15" in said(76)
@@ -116,7 +134,7 @@ def test_status_warns_of_a_failure_and_of_a_certificate_that_nobody_renews():
 )
 def test_whose_a_host_is(host, other):
     route = "{metadata: {namespace: b}, spec: {hostnames: [%s], parentRefs: [{namespace: %s}]}}"
-    served = claims(
+    served = collect_host_claims(
         [view(Ingress, "{metadata: {namespace: a}, spec: {rules: [{host: a.test}, {}]}}")],
         [
             view(
@@ -129,7 +147,7 @@ def test_whose_a_host_is(host, other):
             for it in (("route.example", "infra"), ("delegated.example", "n"))
         ],
     )
-    assert rival("n", host, served) == other
+    assert find_rival_namespace("n", host, served) == other
 
 
 def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
@@ -141,10 +159,12 @@ def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
         view(Gateway, "{metadata: {namespace: a}, spec: {listeners: [{hostname: '*.test'}]}}")
     ]
     namespace = view(Meta, "{metadata: {name: a, labels: {wherry.io/fenced: 'true'}}}")
-    fenced = fences([namespace], ingresses, [])
-    served = claims(ingresses, gateways, [], fenced)
-    assert [rival("n", host, served) for host in ("a.test", "shop.test", "t.test")] == ["a", "", ""]
-    wanted, (warning,) = wishes(ingresses, gateways, fenced)
+    fenced = hosts_by_fenced_namespace([namespace], ingresses, [])
+    served = collect_host_claims(ingresses, gateways, [], fenced)
+    assert [
+        find_rival_namespace("n", host, served) for host in ("a.test", "shop.test", "t.test")
+    ] == ["a", "", ""]
+    wanted, (warning,) = collect_desired_certificates(ingresses, gateways, fenced)
     assert list(wanted) == ["a/own"]
     assert "fenced, so shop.test must be" in warning.message
 
@@ -152,7 +172,7 @@ def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
 def test_hosts_of_one_secret_are_merged_and_what_is_left_out_is_named():
     tls = "[{secretName: s, hosts: [a.test]}, {secretName: t}, {hosts: [c.test]}, {secretName: u, hosts: [-x]}]"
     listeners = "[{name: l, hostname: b.test, tls: {certificateRefs: [{name: s}, {name: v, namespace: m}]}}]"
-    found, warnings = wishes(
+    found, warnings = collect_desired_certificates(
         [
             view(Ingress, f"{{{ASKS}, spec: {{tls: {tls}}}}}"),
             view(Ingress, f"{{{ASKS}}}"),
@@ -160,7 +180,7 @@ def test_hosts_of_one_secret_are_merged_and_what_is_left_out_is_named():
         ],
         [view(Gateway, f"{{{ASKS}, spec: {{listeners: {listeners}}}}}")],
     )
-    assert found == {"n/s": Wish("ca", {}, ["a.test", "b.test"])}
+    assert found == {"n/s": DesiredCertificate("ca", {}, ["a.test", "b.test"])}
     assert [" ".join(each.message.split()[:3]) for each in warnings] == [
         *(f"spec.tls[{index}] needs host" for index in (1, 2, 3)),
         "no certificate is",
@@ -172,7 +192,7 @@ def test_hosts_of_one_secret_are_merged_and_what_is_left_out_is_named():
 def test_the_hosts_of_a_namespace_are_bounded():
     entries = [{"secretName": f"s{n}", "hosts": [f"h{n}.test"]} for n in range(502)]
     many = msgspec.convert(yaml.safe_load(ASKS) | {"spec": {"tls": entries}}, Ingress)
-    found, (warning,) = wishes([many], [])
+    found, (warning,) = collect_desired_certificates([many], [])
     assert len(found) == 500
     assert warning.message.startswith("spec.tls[500] is skipped")
 
@@ -184,10 +204,10 @@ def test_the_most_specific_solver_for_all_hosts_is_taken():
         f"{{selector: {{dnsNames: [x.a.test]}}, dns01: {{digitalocean: {{tokenSecretRef: {token}}}}}}},"
         "{selector: {matchLabels: {k: v}}, dns01: {route53: {region: r}}}"
     )
-    assert made.solver(["*.a.test", "a.test"], {}).variables == {"CF_DNS_API_TOKEN": "x"}
-    assert made.solver(["x.a.test"], {}).variables == {"DO_AUTH_TOKEN": "x"}
-    assert made.solver(["x.a.test", "ba.test"], {}).provider == ""
-    assert made.solver(["b.test"], {"k": "v"}).provider == "route53"
+    assert made.select_solver(["*.a.test", "a.test"], {}).variables == {"CF_DNS_API_TOKEN": "x"}
+    assert made.select_solver(["x.a.test"], {}).variables == {"DO_AUTH_TOKEN": "x"}
+    assert made.select_solver(["x.a.test", "ba.test"], {}).provider == ""
+    assert made.select_solver(["b.test"], {"k": "v"}).provider == "route53"
 
 
 WEBHOOK = (

@@ -71,5 +71,5 @@ def test_another_lego_is_named(tmp_path: Path, monkeypatch, script, said):
         (tmp_path / "lego").write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / "lego").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert said in lego.unusable()
-    assert bool(lego.unusable()) == bool(said)
+    assert said in lego.why_unusable()
+    assert bool(lego.why_unusable()) == bool(said)

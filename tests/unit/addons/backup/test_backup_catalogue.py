@@ -3,25 +3,25 @@
 from msgspec.structs import replace
 
 from wherry.addons.backup.catalogue import (
+    ResticSnapshot,
     Retention,
-    Snapshot,
-    by_time,
-    expired,
     expired_archives,
-    listed,
+    expired_snapshot_ids,
+    snapshot_status_entries,
+    sort_by_time,
 )
 from wherry.api.times import format_time, parse_time
-from wherry.cli.volume.backup import newest
+from wherry.cli.volume.backup import newest_run_snapshots
 
 NOW = parse_time("2026-12-27T12:00:00Z")  # a Sunday
 COMPLETE = ("live", "record")
 
 
-def run(days_ago: float, *parts: str, uid: str = "u") -> list[Snapshot]:
+def run(days_ago: float, *parts: str, uid: str = "u") -> list[ResticSnapshot]:
     """Return one run; the ids are `DAYS-PART`."""
     kinds = {"live": ["kind=files", "copy=live"], "stopped": ["kind=files", "copy=stopped"]}
     return [
-        Snapshot(
+        ResticSnapshot(
             f"{days_ago:g}-{part}",
             format_time(NOW - days_ago * 86400 + number),
             ["/db.sql"],
@@ -31,9 +31,9 @@ def run(days_ago: float, *parts: str, uid: str = "u") -> list[Snapshot]:
     ]
 
 
-def kept(*runs: list[Snapshot], retention: Retention | None = None) -> list[str]:
+def kept(*runs: list[ResticSnapshot], retention: Retention | None = None) -> list[str]:
     snapshots = [each for one in runs for each in one]
-    gone = expired(snapshots, retention or Retention(), NOW)
+    gone = expired_snapshot_ids(snapshots, retention or Retention(), NOW)
     return [each.id for each in snapshots if each.id not in gone]
 
 
@@ -59,7 +59,7 @@ def test_incomplete_runs_stay_until_a_newer_one_is_complete_and_are_bounded() ->
 
 
 def test_the_copy_before_the_stop_goes_and_a_users_snapshot_stays() -> None:
-    own = Snapshot("own", "2020-01-01T00:00:00.123456789+01:00")
+    own = ResticSnapshot("own", "2020-01-01T00:00:00.123456789+01:00")
     parts = run(9, "dump", "live", "stopped", "record")
     assert kept([own], parts, retention=Retention(0, 0, 0)) == [
         "own",
@@ -70,23 +70,25 @@ def test_the_copy_before_the_stop_goes_and_a_users_snapshot_stays() -> None:
 
 
 def test_a_restore_takes_the_last_complete_run_before_its_time() -> None:
-    found = listed(
+    found = snapshot_status_entries(
         [*run(3, *COMPLETE), *run(2, "dump", "live", "stopped", "record"), *run(1, "live")], NOW
     )
     assert [(each.content, each.complete) for each in found] == [
         *(("live", True), ("db.sql", True), ("stopped", True), ("live", False))
     ]
-    assert newest(found, NOW, dump=False) == [found[2]]
-    assert newest(found, NOW, dump=True) == [found[1]]
-    assert newest(found, NOW - 2.5 * 86400, dump=False) == [found[0]]
-    assert newest(found, NOW - 2.5 * 86400, dump=True) == []
+    assert newest_run_snapshots(found, NOW, dump=False) == [found[2]]
+    assert newest_run_snapshots(found, NOW, dump=True) == [found[1]]
+    assert newest_run_snapshots(found, NOW - 2.5 * 86400, dump=False) == [found[0]]
+    assert newest_run_snapshots(found, NOW - 2.5 * 86400, dump=True) == []
 
 
 def test_a_date_in_the_future_wins_nothing() -> None:
     ahead = [each for day in range(-400, -300) for each in run(day, *COMPLETE)]
-    found = listed([*run(1, *COMPLETE), *ahead], NOW)
-    assert [each.id for each in newest(found, float("inf"), dump=False)] == ["1-live"]
-    assert newest(listed(ahead, NOW), float("inf"), dump=False)[0].future, "it is all there is"
+    found = snapshot_status_entries([*run(1, *COMPLETE), *ahead], NOW)
+    assert [each.id for each in newest_run_snapshots(found, float("inf"), dump=False)] == ["1-live"]
+    assert newest_run_snapshots(snapshot_status_entries(ahead, NOW), float("inf"), dump=False)[
+        0
+    ].future, "it is all there is"
     good = [run(day, *COMPLETE) for day in range(3, 10)]
     assert set(kept(*good)) <= set(kept(*good, ahead))
 
@@ -94,24 +96,27 @@ def test_a_date_in_the_future_wins_nothing() -> None:
 def test_a_record_from_the_future_takes_the_date_of_its_files() -> None:
     files, record = run(2, *COMPLETE)
     wrong = replace(record, time=format_time(NOW + 365 * 86400))
-    found = listed([*run(3, *COMPLETE), files, wrong, *run(1, *COMPLETE)], NOW)
+    found = snapshot_status_entries([*run(3, *COMPLETE), files, wrong, *run(1, *COMPLETE)], NOW)
     assert [each.id for each in found] == ["3-live", "2-live", "1-live"]
 
 
 def test_an_archive_from_the_future_is_not_the_newest_and_pushes_none_out() -> None:
-    def archives(*days_ago: int) -> list[Snapshot]:
-        return [Snapshot(str(d), format_time(NOW - d * 86400), hostname="wherry") for d in days_ago]
+    def archives(*days_ago: int) -> list[ResticSnapshot]:
+        return [
+            ResticSnapshot(str(d), format_time(NOW - d * 86400), hostname="wherry")
+            for d in days_ago
+        ]
 
-    assert by_time(archives(-365, 1, 2), NOW)[-1].id == "1"
+    assert sort_by_time(archives(-365, 1, 2), NOW)[-1].id == "1"
     gone = expired_archives(archives(*range(-20, 0), 3, 4, 5), Retention(2, 0, 0), NOW)
     assert gone == ["5"]
 
 
 def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
-    def member(name: str, other: str, at: float, run_id: str) -> list[Snapshot]:
+    def member(name: str, other: str, at: float, run_id: str) -> list[ResticSnapshot]:
         tags = [f"uid={name}", f"run={run_id}", f"with={other}"]
         return [
-            Snapshot(f"{run_id}-{name}-{kind}", format_time(at), [], [*tags, f"kind={kind}"])
+            ResticSnapshot(f"{run_id}-{name}-{kind}", format_time(at), [], [*tags, f"kind={kind}"])
             for kind in ("files", "record")
         ]
 
@@ -125,6 +130,7 @@ def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
 
 def test_of_two_copies_of_a_kind_the_later_one_counts() -> None:
     first, second, record = run(1, "live", "live", "record")
-    assert [each.id for each in listed([first, replace(second, id="later"), record], NOW)] == [
-        "later"
-    ]
+    assert [
+        each.id
+        for each in snapshot_status_entries([first, replace(second, id="later"), record], NOW)
+    ] == ["later"]

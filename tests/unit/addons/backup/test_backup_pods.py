@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from wherry.addons.backup import pods
-from wherry.addons.backup.restic import Restic, brief, options
+from wherry.addons.backup.restic import Restic, repository_flags, summarize_output
 
 SECRET = {
     "RESTIC_REPOSITORY": b"s3:https://s3.example.com/b/volumes",
@@ -20,8 +20,8 @@ SECRET = {
 
 def rendered(name: str, secret: dict[str, bytes]) -> dict:
     text = Path(pods.__file__).with_name("manifests").joinpath("pod.yaml").read_text()
-    step = pods.Step(claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name})
-    return pods.render(yaml.safe_load(text)["template"], "p", step, Restic(secret))["spec"]
+    step = pods.CopyStep(claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name})
+    return pods.render_pod(yaml.safe_load(text)["template"], "p", step, Restic(secret))["spec"]
 
 
 @pytest.mark.parametrize(
@@ -59,16 +59,17 @@ def test_the_container_that_reads_the_volume_cannot_read_the_password() -> None:
     ],
 )
 def test_ssh_gets_the_host_of_either_form(repository: str, target: str) -> None:
-    (flag,) = options(repository, ["ssh-key", "known_hosts"], lambda name: f"/k/{name}")
+    (flag,) = repository_flags(repository, ["ssh-key", "known_hosts"], lambda name: f"/k/{name}")
     assert flag.endswith(f"-oUserKnownHostsFile=/k/known_hosts {target} -s sftp")
 
 
 def test_a_message_has_no_login() -> None:
     assert (
-        brief("at rest:https://me:pw@nas/v\n\nfailed\nfailed\n") == "at rest:https://nas/v; failed"
+        summarize_output("at rest:https://me:pw@nas/v\n\nfailed\nfailed\n")
+        == "at rest:https://nas/v; failed"
     )
 
 
 def test_a_pod_that_leaves_no_report_has_failed() -> None:
     assert pods.parse_outcome(0, "").code == 1
-    assert pods.parse_outcome(137, "killed") == pods.Outcome(137, "killed")
+    assert pods.parse_outcome(137, "killed") == pods.PodOutcome(137, "killed")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from wherry.addons.backup import jobs, places, schedule
 from wherry.addons.backup.restore import choose_node
-from wherry.addons.backup.views import COMMAND, TaskError, World, users_of
+from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, pods_by_claim
 from wherry.api import local_path
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import (
@@ -59,7 +59,7 @@ def world(
     *others: Any,
     age_h: float = 100,
     **meta: Any,
-) -> World:
+) -> BackupClusterView:
     """One claim, `ns/db`, by default with a local-path volume on n1."""
     meta |= {"namespace": "ns", "name": "db", "uid": "u"}
     meta["creationTimestamp"] = format_time(NIGHT - age_h * HOUR)
@@ -68,7 +68,7 @@ def world(
     owned = {} if source else {PROVISIONED_BY: local_path.PROVISIONER, local_path.OWNER: "n1"}
     spec = {"claimRef": meta, **(source or {"local": {"path": "/s/pv"}})}
     volume = {"metadata": {"name": "pv", "annotations": owned}, "spec": spec}
-    return World(
+    return BackupClusterView(
         {"ns/db": claim},
         {"pv": msgspec.convert(volume, PersistentVolume)},
         {each.metadata.key: each for each in others if isinstance(each, Node)},
@@ -77,16 +77,16 @@ def world(
     )
 
 
-def made(of: World, now: float = NIGHT) -> list[str]:
-    return [each.body["metadata"]["name"] for each in schedule.nightly(of, NIGHT, now)]
+def made(of: BackupClusterView, now: float = NIGHT) -> list[str]:
+    return [each.body["metadata"]["name"] for each in schedule.nightly_backup_tasks(of, NIGHT, now)]
 
 
-def startable(of: World, running: Any, blocked: Any) -> list[BackupTask]:
-    return [one for one, why in places.assign(of, running, blocked) if not why]
+def startable(of: BackupClusterView, running: Any, blocked: Any) -> list[BackupTask]:
+    return [one for one, why in places.schedule_tasks(of, running, blocked) if not why]
 
 
-def changes(of: World) -> Json:
-    patches = schedule.upkeep(of, NIGHT)
+def changes(of: BackupClusterView) -> Json:
+    patches = schedule.housekeeping_actions(of, NIGHT)
     return {k: v for each in patches for k, v in each.body["metadata"]["annotations"].items()}
 
 
@@ -111,7 +111,7 @@ def changes(of: World) -> Json:
         (world(ownerReferences=[{"kind": "Pod", "controller": True}]), False),
     ],
 )
-def test_which_claims_are_due(of: World, due: bool) -> None:
+def test_which_claims_are_due(of: BackupClusterView, due: bool) -> None:
     assert bool(made(of)) == due
 
 
@@ -123,7 +123,7 @@ def test_the_back_off_is_in_the_tasks() -> None:
         tries.append(task(name, phase="Failed", finished=format_time(NIGHT)))
         assert made(world(None, None, *tries), NIGHT + pause_s - 1) == []
         assert made(world(None, None, *tries), NIGHT + pause_s)
-    old = schedule.upkeep(world(None, None, *tries), NIGHT + 25 * HOUR)
+    old = schedule.housekeeping_actions(world(None, None, *tries), NIGHT + 25 * HOUR)
     assert [type(each) for each in old] == [Delete] * 6
 
 
@@ -155,7 +155,7 @@ def test_the_restores_of_a_claim_run_in_the_order_of_their_creation() -> None:
 def test_only_a_volumes_own_node_gets_it_refilled() -> None:
     def answer(name: str, uid: str = "u") -> Any:
         asking = node(name, notes={backup.MISSING + "pv": uid})
-        *_, action = schedule.refills(world(None, None, asking), NIGHT)
+        *_, action = schedule.restore_lost_volumes(world(None, None, asking), NIGHT)
         return action.body["spec"] if isinstance(action, Create) else action.body["metadata"]
 
     assert answer("n1") == {
@@ -172,7 +172,9 @@ def test_only_a_volumes_own_node_gets_it_refilled() -> None:
 def test_a_claim_that_is_not_covered_is_named_until_it_is_left_out() -> None:
     said = changes(world(None, CSI))
     assert "of the CSI driver disks.example.com" in said[backup.UNCOVERED]
-    assert "not backed up" in backup.concern(world(said, CSI, age_h=0).claims["ns/db"], NIGHT)
+    assert "not backed up" in backup.backup_warning(
+        world(said, CSI, age_h=0).claims["ns/db"], NIGHT
+    )
     assert changes(world(said, CSI)) == {}
     assert changes(world(said | {backup.INCLUDE: "false"}, CSI)) == {backup.UNCOVERED: None}
     assert changes(world({backup.PROBLEM: "restic has failed"})) == {}
@@ -180,7 +182,7 @@ def test_a_claim_that_is_not_covered_is_named_until_it_is_left_out() -> None:
 
 def test_a_copied_manifest_inherits_no_backup() -> None:
     copied = world(saved(1) | {backup.UID: "another"})
-    assert backup.concern(copied.claims["ns/db"], NIGHT) == "has no backup"
+    assert backup.backup_warning(copied.claims["ns/db"], NIGHT) == "has no backup"
     assert changes(copied)[backup.LAST] is None
 
 
@@ -194,8 +196,8 @@ def test_a_copied_manifest_inherits_no_backup() -> None:
         (world({backup.INCLUDE: "false"}), ""),
     ],
 )
-def test_what_status_says(of: World, said: str) -> None:
-    assert backup.concern(of.claims["ns/db"], NIGHT) == said
+def test_what_status_says(of: BackupClusterView, said: str) -> None:
+    assert backup.backup_warning(of.claims["ns/db"], NIGHT) == said
 
 
 def test_a_host_path_is_saved_where_its_pod_has_run() -> None:
@@ -218,9 +220,9 @@ def test_where_a_restore_goes() -> None:
 
 
 def test_the_jobs_follow_the_claims() -> None:
-    def due(hours_ago: float, of: World, *, busy: bool = False) -> list[str]:
+    def due(hours_ago: float, of: BackupClusterView, *, busy: bool = False) -> list[str]:
         state = dict.fromkeys(jobs.JOBS, format_time(NIGHT - hours_ago * HOUR))
-        return list(jobs.due(of, state, NIGHT, NIGHT + 2 * HOUR, busy=busy))
+        return list(jobs.due_jobs(of, state, NIGHT, NIGHT + 2 * HOUR, busy=busy))
 
     assert due(-1, world(saved(0))) == []
     assert due(-1, world(saved(-1.5))) == ["archive"]
@@ -231,7 +233,7 @@ def test_the_jobs_follow_the_claims() -> None:
 
 def test_settings() -> None:
     read = schedule.parse_settings({"time": b"\xef\xbb\xbf4:30\r\n", "keep-weekly": b"0"})
-    assert format_time(read.night(NIGHT)) == "2026-12-26T04:30:00Z"
+    assert format_time(read.last_nightly_time(NIGHT)) == "2026-12-26T04:30:00Z"
     assert (read.retention.daily, read.retention.weekly) == (7, 0)
     for key, value in (("time", b"24:00"), ("keep-daily", b"-1"), ("keep-monthly", b"")):
         with pytest.raises(TaskError, match=f"{key} in the Secret"):
@@ -240,7 +242,7 @@ def test_settings() -> None:
 
 def test_one_namespace_cannot_take_every_place_and_a_waiting_task_says_why() -> None:
     def waiting(*tasks: BackupTask, running: str) -> dict[str, str]:
-        found = places.assign(world(None, None, *tasks), set(running), ())
+        found = places.schedule_tasks(world(None, None, *tasks), set(running), ())
         return {one.metadata.name: why for one, why in found}
 
     greedy = [task(name, claim=name, namespace="greedy") for name in "abcd"]
@@ -253,7 +255,7 @@ def test_one_namespace_cannot_take_every_place_and_a_waiting_task_says_why() -> 
     assert "the cluster runs 3 Backup tasks" in said["b"]
 
 
-def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) -> World:
+def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) -> BackupClusterView:
     """Claims with local-path volumes on n1, which have backups; each of `pods` names some."""
     of = world(notes)
     claim, volume, found, volumes = of.claims["ns/db"], of.volumes["pv"], {}, {}
@@ -266,7 +268,7 @@ def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) ->
         volumes[name] = replace(volume, metadata=meta, spec=spec)
     mounts = ([{"persistentVolumeClaim": {"claimName": name}} for name in one] for one in pods)
     users = ({"metadata": {"namespace": "ns"}, "spec": {"volumes": each}} for each in mounts)
-    by_claim = users_of(msgspec.convert(each, Pod) for each in users)
+    by_claim = pods_by_claim(msgspec.convert(each, Pod) for each in users)
     return dataclasses.replace(of, claims=found, volumes=volumes, users=by_claim, **more)
 
 
@@ -274,11 +276,13 @@ STOP = {backup.STOP: "true"}
 
 
 def test_the_claims_of_a_pod_that_ask_for_a_stop_are_one_task() -> None:
-    def nightly(of: World) -> str:
-        return "".join(each.body["spec"]["claim"] for each in schedule.nightly(of, NIGHT, NIGHT))
+    def nightly(of: BackupClusterView) -> str:
+        return "".join(
+            each.body["spec"]["claim"] for each in schedule.nightly_backup_tasks(of, NIGHT, NIGHT)
+        )
 
     of = claims(*"abcd", notes=STOP, pods=("ab", "bc", "d"))
-    assert (of.companions(of.claims["ns/a"]), nightly(of)) == (["b", "c"], "ad")
+    assert (of.companion_claims(of.claims["ns/a"]), nightly(of)) == (["b", "c"], "ad")
     assert nightly(claims(*"ab", notes={}, pods=("ab",))) == "ab"
     assert changes(claims(*"ab", notes=STOP, pods=("ab",))) == {backup.SET: "a"}
     assert nightly(claims(*"ab", notes=STOP | {backup.SET: "a,b"})) == "a", "between two pods"
@@ -286,10 +290,12 @@ def test_the_claims_of_a_pod_that_ask_for_a_stop_are_one_task() -> None:
     assert len(startable(dataclasses.replace(of, tasks=both), (), ())) == 1
 
 
-def refilled(of: World, *missing: str) -> tuple[list[str], list[str]]:
+def refilled(of: BackupClusterView, *missing: str) -> tuple[list[str], list[str]]:
     """Return the claims that get a restore, and the annotations that claims get."""
     asking = node("n1", notes={backup.MISSING + name: "u" for name in missing})
-    actions = list(schedule.refills(dataclasses.replace(of, nodes={"n1": asking}), NIGHT))
+    actions = list(
+        schedule.restore_lost_volumes(dataclasses.replace(of, nodes={"n1": asking}), NIGHT)
+    )
     patches = (each for each in actions if isinstance(each, Patch) and each.namespace)
     return (
         [each.body["spec"]["claim"] for each in actions if isinstance(each, Create)],
@@ -345,7 +351,7 @@ def test_each_claim_is_verified_in_turn_about_monthly() -> None:
     for day in range(90):
         night, tasks = NIGHT + day * 24 * HOUR, {}
         while due := [
-            *schedule.verifications(dataclasses.replace(of, tasks=tasks), night, night + HOUR)
+            *schedule.verification_tasks(dataclasses.replace(of, tasks=tasks), night, night + HOUR)
         ]:
             name = due[0].body["spec"]["claim"]
             tasks[f"ns/{due[0].body['metadata']['name']}"] = task(name)
@@ -363,7 +369,7 @@ def test_an_existing_location_verifies_nothing() -> None:
 
 
 def test_a_job_that_has_failed_waits_also_under_a_new_leader() -> None:
-    state = jobs.recorded("archive", {}, "no space", NIGHT, NIGHT)
-    state = jobs.recorded("archive", state, "no space", NIGHT, NIGHT)
-    assert jobs.due(world(), state, NIGHT, NIGHT + 239, busy=True) == []
-    assert jobs.due(world(), state, NIGHT, NIGHT + 240, busy=True) == ["archive"]
+    state = jobs.record_job_outcome("archive", {}, "no space", NIGHT, NIGHT)
+    state = jobs.record_job_outcome("archive", state, "no space", NIGHT, NIGHT)
+    assert jobs.due_jobs(world(), state, NIGHT, NIGHT + 239, busy=True) == []
+    assert jobs.due_jobs(world(), state, NIGHT, NIGHT + 240, busy=True) == ["archive"]

@@ -13,12 +13,12 @@ import pytest
 from support import virtual_loop
 from support.objects.claims import Json, claim, mounts, volume
 from wherry.addons.backup import save as saving
-from wherry.addons.backup.pods import UNREADABLE, Outcome, Report, Step
+from wherry.addons.backup.pods import UNREADABLE, CopyStep, PodOutcome, ScriptReport
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.restore import restore
-from wherry.addons.backup.save import save
-from wherry.addons.backup.views import COMMAND, TaskError, World
-from wherry.addons.backup.work import Work
+from wherry.addons.backup.save import back_up_claim
+from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError
+from wherry.addons.backup.work import TaskAttempt
 from wherry.api import local_path
 from wherry.api.kinds import NAMESPACE, NODE, POD, Kind
 from wherry.api.kinds import PERSISTENT_VOLUME as PV
@@ -59,7 +59,7 @@ class Cluster:
         self.api = api(self.clock)
         self.repository = Repository()
         self.exit_code = 0
-        self.report = Report()
+        self.report = ScriptReport()
         self.steps: list[str] = []
 
     async def create(self, kind: Kind, obj: Json) -> Json:
@@ -91,24 +91,24 @@ class Cluster:
         [found] = self.api.objects(PVC)
         return found["metadata"].get("annotations", {})
 
-    def world(self) -> World:
+    def world(self) -> BackupClusterView:
         def cache(kind: Kind, view: type) -> dict[str, Any]:
             found = (msgspec.convert(each, view) for each in self.api.objects(kind))
             return {each.metadata.key: each for each in found}
 
         claims, volumes = cache(PVC, PersistentVolumeClaim), cache(PV, PersistentVolume)
         users = {"default/db": [*cache(POD, Pod).values()]}
-        return World(claims, volumes, cache(NODE, Node), users, {})
+        return BackupClusterView(claims, volumes, cache(NODE, Node), users, {})
 
-    async def run(self, _name: str, step: Step, *_: Any) -> Outcome:
+    async def run(self, _name: str, step: CopyStep, *_: Any) -> PodOutcome:
         held, used = HOLD in self.notes(), bool(self.api.objects(POD))
         self.steps.append(step.variables["STEP"] + ", held" * held + ", in use" * used)
-        return Outcome(self.exit_code, "", self.report)
+        return PodOutcome(self.exit_code, "", self.report)
 
-    async def work(self, action: Any, **spec: Any) -> Work:
+    async def work(self, action: Any, **spec: Any) -> TaskAttempt:
         task = await self.create(backup.BACKUP_TASK, backup.task_body(action, "db", **spec))
         pods: Any = self
-        return Work(
+        return TaskAttempt(
             api=self.api,
             rest=ClientConfig("http://unused.invalid"),
             clock=self.clock,
@@ -191,7 +191,7 @@ def test_only_a_whole_copy_gets_the_record_of_a_complete_run(exit_code: int, pro
         await c.application()
         c.exit_code = exit_code
         with pytest.raises(TaskError, match=problem) if problem else contextlib.nullcontext():
-            await save(await c.work("Backup"))
+            await back_up_claim(await c.work("Backup"))
         assert c.steps == ["save, in use"]
         assert len(c.repository.saved) == (0 if problem else 1)
         assert c.notes().keys() & {backup.LAST, backup.PROBLEM} == {
@@ -205,11 +205,11 @@ def test_a_claim_with_nothing_to_save_gets_no_backup() -> None:
     async def story(c: Cluster) -> None:
         await c.create(*claim("db"))
         with pytest.raises(TaskError, match="nothing to save: it has no volume yet"):
-            await save(await c.work("Backup"))
+            await back_up_claim(await c.work("Backup"))
         await c.bind()
         await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
         with pytest.raises(TaskError, match=f"nothing to save: the PVC has {backup.INCLUDE}"):
-            await save(await c.work("Backup"))
+            await back_up_claim(await c.work("Backup"))
         assert (c.steps, c.repository.saved) == ([], [])
 
     play(story)
@@ -238,7 +238,7 @@ def test_a_dump_that_is_empty_or_fails_is_no_backup_and_the_files_are_still_save
     async def story(c: Cluster) -> None:
         await c.application({COMMAND: "pg_dumpall --clean"})
         with pytest.raises(TaskError, match=f"dump of pod p has failed: .*{problem}"):
-            await save(await c.work("Backup"))
+            await back_up_claim(await c.work("Backup"))
         assert ran == [("default", "p", "main", ["pg_dumpall", "--clean"])]
         assert (c.steps, c.repository.saved) == (["look, in use", "save, in use"], [])
 
@@ -257,24 +257,24 @@ def dumping(monkeypatch: pytest.MonkeyPatch, output: list[bytes]) -> None:
 @pytest.mark.parametrize(
     ("then", "size", "is_lost"),
     [
-        (Report(oldest=50, now=200, database="PostgreSQL"), 1, False),
-        (Report(oldest=150, now=200, database="PostgreSQL"), 100, True),
-        (Report(oldest=150, changed=150, now=200, database="SQLite"), 90, False),
-        (Report(oldest=150, changed=150, now=200), 10, True),
-        (Report(oldest=150, changed=50, now=200), 10, False),
-        (Report(state="empty"), 100, True),
+        (ScriptReport(oldest=50, now=200, database="PostgreSQL"), 1, False),
+        (ScriptReport(oldest=150, now=200, database="PostgreSQL"), 100, True),
+        (ScriptReport(oldest=150, changed=150, now=200, database="SQLite"), 90, False),
+        (ScriptReport(oldest=150, changed=150, now=200), 10, True),
+        (ScriptReport(oldest=150, changed=50, now=200), 10, False),
+        (ScriptReport(state="empty"), 100, True),
     ],
 )
 def test_the_dump_of_a_database_that_began_anew_is_no_backup_until_its_owner_knows(
-    monkeypatch: pytest.MonkeyPatch, then: Report, size: int, is_lost: bool
+    monkeypatch: pytest.MonkeyPatch, then: ScriptReport, size: int, is_lost: bool
 ) -> None:
     dumping(monkeypatch, output := [bytes(100)])
 
     async def story(c: Cluster) -> None:
         await c.application({COMMAND: "dump"})
         await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
-        c.report = Report(oldest=50, now=100)
-        await save(await c.work("Backup"))
+        c.report = ScriptReport(oldest=50, now=100)
+        await back_up_claim(await c.work("Backup"))
         assert backup.SAVED in c.api.objects(PV)[0]["metadata"]["annotations"], "the agent's guard"
         c.report, output[0] = then, bytes(size)
         for _ in range(2):
@@ -283,8 +283,8 @@ def test_the_dump_of_a_database_that_began_anew_is_no_backup_until_its_owner_kno
                 if is_lost
                 else contextlib.nullcontext()
             ):
-                await save(await c.work("Backup"))
-            c.report = Report(oldest=50, now=300)
+                await back_up_claim(await c.work("Backup"))
+            c.report = ScriptReport(oldest=50, now=300)
         records = [each for each in c.repository.saved if each.startswith(b"{")]
         assert (len(records), backup.EMPTIED in c.notes()) == (1 if is_lost else 3, is_lost)
 
@@ -300,25 +300,30 @@ def test_a_dump_has_a_size_limit_that_only_an_administrator_sets(
         await c.application({COMMAND: "dump"})
         await c.patch_claim(spec={"resources": {"requests": {"storage": "1Mi"}}})
         with pytest.raises(TaskError, match=f"larger than 10.0 MiB.*{backup.MAX_DUMP}"):
-            await save(await c.work("Backup"))
+            await back_up_claim(await c.work("Backup"))
         for limit, problem in (("much", "is not a size"), ("11Mi\n", "")):
             notes = {"metadata": {"annotations": {backup.MAX_DUMP: limit}}}
             await c.api.patch(NAMESPACE, "default", orjson.dumps(notes))
             with pytest.raises(TaskError, match=problem) if problem else contextlib.nullcontext():
-                await save(await c.work("Backup"))
+                await back_up_claim(await c.work("Backup"))
 
     play(story)
 
 
 @pytest.mark.parametrize(
     ("report", "warning"),
-    [(Report(database="MongoDB"), f"{backup.STOP}=true"), (Report(state="empty"), "mountPath")],
+    [
+        (ScriptReport(database="MongoDB"), f"{backup.STOP}=true"),
+        (ScriptReport(state="empty"), "mountPath"),
+    ],
 )
-def test_a_backup_warns_of_a_live_database_and_of_no_files(report: Report, warning: str) -> None:
+def test_a_backup_warns_of_a_live_database_and_of_no_files(
+    report: ScriptReport, warning: str
+) -> None:
     async def story(c: Cluster) -> None:
         await c.application()
         c.report, work = report, await c.work("Backup")
-        await save(work)
+        await back_up_claim(work)
         assert warning in work.warnings[0]
         assert c.notes().get(backup.DATABASE, "") == report.database
 
@@ -333,7 +338,7 @@ def test_a_dump_that_has_shrunk_by_half_gets_a_warning(monkeypatch: pytest.Monke
         await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
         for size, warns in ((100, False), (60, False), (20, True)):
             output[0], work = bytes(size), await c.work("Backup")
-            await save(work)
+            await back_up_claim(work)
             assert ("pipefail" in "".join(work.warnings)) == warns
 
     play(story)
@@ -352,6 +357,6 @@ def test_the_successor_of_a_statefulsets_pod_is_not_taken_for_one_on_a_lost_node
     async def story(c: Cluster) -> None:
         await c.application()
         await c.patch_claim(metadata={"annotations": {backup.STOP: "true"}})
-        assert "were stopped" in await save(await c.work("Backup"))
+        assert "were stopped" in await back_up_claim(await c.work("Backup"))
 
     play(story, Replacing)

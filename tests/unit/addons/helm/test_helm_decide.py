@@ -3,52 +3,77 @@
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.helm.decide import Step, Wanted, decide, policy_after
-from wherry.addons.helm.release import Revision
-from wherry.addons.helm.views import Status
+from wherry.addons.helm.decide import (
+    DesiredRelease,
+    ReleaseStep,
+    decide_release_step,
+    failure_policy_for,
+)
+from wherry.addons.helm.release import ReleaseRevision
+from wherry.addons.helm.views import HelmChartStatus
 from wherry.api.times import format_time
 
 NOW = 1_000_000.0
-FAILED = Status(failures=1, attempted_revision=2)
+FAILED = HelmChartStatus(failures=1, attempted_revision=2)
 LATER = format_time(NOW + 5)
 
 
 def step(history, status, policy="reinstall", limit=None, age_s=0):
     """`history` is "STATUS:DIGEST ..."; the wanted digest is "new"."""
     rows = (word.split(":") for word in history.split())
-    revisions = [Revision(n, s, d, changed_s=NOW - age_s) for n, (s, d) in enumerate(rows, 1)]
-    wanted = Wanted(digest="new", failure_policy=policy, back_off_limit=limit, timeout_s=300)
-    return decide(wanted, revisions, status, NOW)
+    revisions = [
+        ReleaseRevision(n, s, d, changed_s=NOW - age_s) for n, (s, d) in enumerate(rows, 1)
+    ]
+    wanted = DesiredRelease(
+        digest="new", failure_policy=policy, back_off_limit=limit, timeout_s=300
+    )
+    return decide_release_step(wanted, revisions, status, NOW)
 
 
 @pytest.mark.parametrize(
     ("history", "status", "expected"),
     [
-        ("", Status(), Step.INSTALL),
-        ("deployed:new", Status(), Step.DONE),
-        ("deployed:new", FAILED, Step.DONE),
-        ("deployed:", Status(), Step.UPGRADE),
-        ("superseded:old uninstalled:new", Status(), Step.INSTALL),
+        ("", HelmChartStatus(), ReleaseStep.INSTALL),
+        ("deployed:new", HelmChartStatus(), ReleaseStep.DONE),
+        ("deployed:new", FAILED, ReleaseStep.DONE),
+        ("deployed:", HelmChartStatus(), ReleaseStep.UPGRADE),
+        ("superseded:old uninstalled:new", HelmChartStatus(), ReleaseStep.INSTALL),
         # Killed, unlocked, repeated.
-        ("pending-install:new", Status(attempted_revision=1), Step.UNLOCK),
-        ("failed:new", Status(attempted_revision=1), Step.INSTALL),
-        ("deployed:old pending-upgrade:new", Status(attempted_revision=2), Step.UNLOCK),
-        ("deployed:old failed:new", Status(attempted_revision=2), Step.UPGRADE),
-        ("superseded:old failed:new", Status(attempted_revision=2), Step.UPGRADE),
-        ("deployed:new pending-upgrade:new", Status(attempted_revision=1), Step.WAIT_FOR_OTHER),
+        ("pending-install:new", HelmChartStatus(attempted_revision=1), ReleaseStep.UNLOCK),
+        ("failed:new", HelmChartStatus(attempted_revision=1), ReleaseStep.INSTALL),
+        (
+            "deployed:old pending-upgrade:new",
+            HelmChartStatus(attempted_revision=2),
+            ReleaseStep.UNLOCK,
+        ),
+        ("deployed:old failed:new", HelmChartStatus(attempted_revision=2), ReleaseStep.UPGRADE),
+        ("superseded:old failed:new", HelmChartStatus(attempted_revision=2), ReleaseStep.UPGRADE),
+        (
+            "deployed:new pending-upgrade:new",
+            HelmChartStatus(attempted_revision=1),
+            ReleaseStep.WAIT_FOR_OTHER,
+        ),
         # Failed.
-        ("failed:new failed:new", FAILED, Step.INSTALL),
-        ("", replace(FAILED, retry_after=LATER), Step.BACK_OFF),
-        ("deployed:old failed:new", replace(FAILED, retry_after=LATER), Step.ROLLBACK),
-        ("superseded:old failed:new deployed:old", replace(FAILED, rollbacks=2), Step.UPGRADE),
-        ("superseded:old failed:new deployed:old", replace(FAILED, rollbacks=3), Step.GIVE_UP),
+        ("failed:new failed:new", FAILED, ReleaseStep.INSTALL),
+        ("", replace(FAILED, retry_after=LATER), ReleaseStep.BACK_OFF),
+        ("deployed:old failed:new", replace(FAILED, retry_after=LATER), ReleaseStep.ROLLBACK),
+        (
+            "superseded:old failed:new deployed:old",
+            replace(FAILED, rollbacks=2),
+            ReleaseStep.UPGRADE,
+        ),
+        (
+            "superseded:old failed:new deployed:old",
+            replace(FAILED, rollbacks=3),
+            ReleaseStep.GIVE_UP,
+        ),
         # An interrupted attempt is repeated, also after one that has failed.
-        ("deployed:old failed:new", FAILED, Step.UPGRADE),
+        ("deployed:old failed:new", FAILED, ReleaseStep.UPGRADE),
         # A rollback that fails before it has made a revision is not repeated at once.
         (
             "deployed:old failed:new",
-            Status(failures=2, attempted_revision=3, retry_after=LATER),
-            Step.BACK_OFF,
+            HelmChartStatus(failures=2, attempted_revision=3, retry_after=LATER),
+            ReleaseStep.BACK_OFF,
         ),
     ],
 )
@@ -60,19 +85,19 @@ def test_the_next_step(history, status, expected):
     "status", ["pending-upgrade", "pending-rollback", "uninstalling", "unknown"]
 )
 def test_the_lock_of_another_helm_ends_with_the_timeout(status):
-    assert step(f"{status}:", Status(), age_s=299) is Step.WAIT_FOR_OTHER
-    assert step(f"{status}:", Status(), age_s=300) is Step.UNLOCK
+    assert step(f"{status}:", HelmChartStatus(), age_s=299) is ReleaseStep.WAIT_FOR_OTHER
+    assert step(f"{status}:", HelmChartStatus(), age_s=300) is ReleaseStep.UNLOCK
 
 
 @pytest.mark.parametrize(
     ("history", "policy", "limit", "expected"),
     [
-        ("deployed:old failed:new", "abort", None, Step.GIVE_UP),
-        ("deployed:old failed:new", "retry", None, Step.UPGRADE),
-        ("deployed:old failed:new", "retry", 0, Step.GIVE_UP),
-        ("failed:new", "reinstall", 1, Step.INSTALL),
-        ("failed:new", "reinstall", 0, Step.GIVE_UP),
-        ("deployed:old failed:new failed:old", "reinstall", 0, Step.ROLLBACK),
+        ("deployed:old failed:new", "abort", None, ReleaseStep.GIVE_UP),
+        ("deployed:old failed:new", "retry", None, ReleaseStep.UPGRADE),
+        ("deployed:old failed:new", "retry", 0, ReleaseStep.GIVE_UP),
+        ("failed:new", "reinstall", 1, ReleaseStep.INSTALL),
+        ("failed:new", "reinstall", 0, ReleaseStep.GIVE_UP),
+        ("deployed:old failed:new failed:old", "reinstall", 0, ReleaseStep.ROLLBACK),
     ],
 )
 def test_policy_and_limit(history, policy, limit, expected):
@@ -91,4 +116,4 @@ def test_policy_and_limit(history, policy, limit, expected):
     ],
 )
 def test_only_the_owner_rolls_back_after_a_hook(chosen, error, waits, hooks_ran, expected):
-    assert policy_after(chosen, error, waits=waits, hooks_ran=hooks_ran) == expected
+    assert failure_policy_for(chosen, error, waits=waits, hooks_ran=hooks_ran) == expected

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from wherry.addons.helm import inputs
-from wherry.addons.helm.release import Record
-from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Stored
+from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.views import BlockedError, DataObject, HelmChart, HelmChartConfigSpec
 from wherry.api import kinds
 from wherry.api.objects import ObjectMeta
 
@@ -22,7 +22,7 @@ def chart(**spec):
 
 
 def gather(secrets=None, **spec):
-    return inputs.gather(chart(**spec), Settings(), secrets or {})
+    return inputs.build_inputs(chart(**spec), HelmChartConfigSpec(), secrets or {})
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_only_a_secret_that_is_followed_changes_the_digest():
 def test_refused(spec, said):
     def use():
         gather(**spec)
-        inputs.download(chart(**spec).spec, {}, {}, [])
+        inputs.plan_chart_download(chart(**spec).spec, {}, {}, [])
 
     with pytest.raises(BlockedError, match=said):
         use()
@@ -88,7 +88,7 @@ def annotated(wait, status=None):
     ],
 )
 def test_the_digest_is_that_of_earlier_versions(wait, digest):
-    assert inputs.gather(annotated(wait), Settings(), {}).digest == digest
+    assert inputs.build_inputs(annotated(wait), HelmChartConfigSpec(), {}).digest == digest
 
 
 @pytest.mark.parametrize(
@@ -105,13 +105,13 @@ def test_the_digest_is_that_of_earlier_versions(wait, digest):
 )
 def test_who_waits(wait, status, waits, afterwards):
     given = annotated(wait, status)
-    assert inputs.waits(given) == waits
+    assert inputs.uses_wait_flag(given) == waits
     assert inputs.wait_by_default(given) == afterwards
 
 
 def test_a_password_is_in_no_argument():
     spec = chart(chart="-app", repo="https://host", authSecret={"name": "s"}).spec
-    download = inputs.download(spec, {"username": b"me", "password": b"hidden"}, {}, [])
+    download = inputs.plan_chart_download(spec, {"username": b"me", "password": b"hidden"}, {}, [])
     assert download.password == b"hidden"
     assert "hidden" not in str((download.add, download.pull))
     assert download.pull[-2:] == ["--", "repo/-app"]
@@ -120,13 +120,15 @@ def test_a_password_is_in_no_argument():
 def test_dockers_file_names_no_program():
     given = {"auths": {"host": {"auth": "eDp5"}}, "credsStore": "x", "credHelpers": {"host": "x"}}
     spec = chart(dockerRegistrySecret={"name": "s"}).spec
-    download = inputs.download(spec, {}, {".dockerconfigjson": json.dumps(given).encode()}, [])
+    download = inputs.plan_chart_download(
+        spec, {}, {".dockerconfigjson": json.dumps(given).encode()}, []
+    )
     assert json.loads(download.files[inputs.REGISTRY_CONFIG]) == {"auths": given["auths"]}
 
 
 def record(data):
-    return Record(
-        kinds.CONFIG_MAP, Stored(metadata=ObjectMeta(namespace="n"), data={"release": data})
+    return ReleaseRecord(
+        kinds.CONFIG_MAP, DataObject(metadata=ObjectMeta(namespace="n"), data={"release": data})
     )
 
 
@@ -142,10 +144,13 @@ def test_a_record_without_its_claims():
     def after(patch):
         return json.loads(gzip.decompress(base64.b64decode(patch["data"]["release"])))
 
-    assert stored.kept() == [(kinds.PERSISTENT_VOLUME_CLAIM, "n", "c"), (kinds.NAMESPACE, "", "s")]
-    assert after(stored.without_kept()) == {**release, "manifest": text}
-    assert after(stored.as_failed())["info"]["status"] == "failed"
-    assert stored.as_failed()["metadata"]["labels"] == {"status": "failed"}
+    assert stored.objects_to_keep() == [
+        (kinds.PERSISTENT_VOLUME_CLAIM, "n", "c"),
+        (kinds.NAMESPACE, "", "s"),
+    ]
+    assert after(stored.drop_kept_objects_patch()) == {**release, "manifest": text}
+    assert after(stored.mark_failed_patch())["info"]["status"] == "failed"
+    assert stored.mark_failed_patch()["metadata"]["labels"] == {"status": "failed"}
 
 
 def test_only_hooks_that_have_begun_count():
@@ -154,11 +159,11 @@ def test_only_hooks_that_have_begun_count():
         return record(base64.b64encode(gzip.compress(release)).decode())
 
     job = {"manifest": "{apiVersion: batch/v1, kind: Job, metadata: {name: j}}"}
-    assert not with_hooks({**job, "last_run": {"phase": ""}}).ran_hooks()
+    assert not with_hooks({**job, "last_run": {"phase": ""}}).has_started_hooks()
     begun = with_hooks(job, {**job, "last_run": {"phase": "Running"}})
     assert [(str(each), each.namespace) for each in begun.started_hooks()] == [("job/j", "n")]
     with pytest.raises(BlockedError, match="cannot be read"):
-        with_hooks("text").ran_hooks()
+        with_hooks("text").has_started_hooks()
 
 
 def test_a_claim_of_a_record_grows_and_never_shrinks():
@@ -166,12 +171,14 @@ def test_a_claim_of_a_record_grows_and_never_shrinks():
     claim += "spec: {resources: {requests: {storage: 1Gi}}}\n"
     release = {"info": {}, "manifest": claim % "a" + claim % "b"}
     stored = record(base64.b64encode(gzip.compress(json.dumps(release).encode())).decode())
-    assert stored.with_sizes({("n", "a"): "1024Mi", ("n", "b"): "1G", ("m", "a"): "9Gi"}) is None
-    data = stored.with_sizes({("n", "a"): "2Gi"})["data"]["release"]
+    assert (
+        stored.grow_pvcs_patch({("n", "a"): "1024Mi", ("n", "b"): "1G", ("m", "a"): "9Gi"}) is None
+    )
+    data = stored.grow_pvcs_patch({("n", "a"): "2Gi"})["data"]["release"]
     manifest = json.loads(gzip.decompress(base64.b64decode(data)))["manifest"]
     assert '"storage":"2Gi"' in manifest
     assert manifest.endswith(claim % "b")
-    assert record(data).kept() == stored.kept()
+    assert record(data).objects_to_keep() == stored.objects_to_keep()
 
 
 @pytest.mark.parametrize(
@@ -179,4 +186,4 @@ def test_a_claim_of_a_record_grows_and_never_shrinks():
 )
 def test_a_damaged_record(data):
     with pytest.raises(BlockedError, match="cannot be read"):
-        record(data).kept()
+        record(data).objects_to_keep()

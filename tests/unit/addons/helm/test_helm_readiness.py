@@ -54,14 +54,16 @@ def has(**conditions):
     ],
 )
 def test_problem(kind, spec, status, said):
-    found = readiness.problem(kind, {"metadata": {"generation": 2}, "spec": spec, "status": status})
+    found = readiness.why_not_ready(
+        kind, {"metadata": {"generation": 2}, "spec": spec, "status": status}
+    )
     assert said in found
     assert bool(found) == bool(said)
 
 
 def test_only_a_job_may_be_gone():
-    assert readiness.problem(kinds.JOB, None) == ""
-    assert readiness.problem(kinds.DEPLOYMENT, None) == "does not exist"
+    assert readiness.why_not_ready(kinds.JOB, None) == ""
+    assert readiness.why_not_ready(kinds.DEPLOYMENT, None) == "does not exist"
 
 
 @pytest.mark.parametrize(
@@ -75,5 +77,5 @@ def test_only_a_job_may_be_gone():
     ],
 )
 def test_which_kinds_are_read(api_version, kind, by_default, as_workload):
-    assert readiness.is_judged(api_version, kind, only_workloads=False) == by_default
-    assert readiness.is_judged(api_version, kind, only_workloads=True) == as_workload
+    assert readiness.counts_for_readiness(api_version, kind, only_workloads=False) == by_default
+    assert readiness.counts_for_readiness(api_version, kind, only_workloads=True) == as_workload

@@ -38,9 +38,9 @@ async def serving(*codes):
 def test_a_server_that_only_listens_is_passed_over():
     async def main():
         async with serving(500) as starting, serving(200) as ready:
-            assert await server.first_ready([starting, ready]) is ready
+            assert await server.first_ready_server([starting, ready]) is ready
             with pytest.raises(BlockedError, match="/readyz answers 500"):
-                await server.first_ready([starting])
+                await server.first_ready_server([starting])
 
     asyncio.run(main())
 
@@ -48,7 +48,7 @@ def test_a_server_that_only_listens_is_passed_over():
 def run_against(codes, run):
     async def main():
         async with serving(*codes) as config, RestApi(config) as api, asyncio.timeout(120):
-            await server.while_ready(api, run())
+            await server.run_while_server_ready(api, run())
 
     asyncio.run(main())
 
@@ -82,4 +82,4 @@ def test_a_failure_counts_only_beside_a_ready_server(code, reason):
     ],
 )
 def test_errors_of_a_server_that_is_back_already(error, blamed):
-    assert server.blames_server(error, URL) == blamed
+    assert server.is_server_outage_error(error, URL) == blamed

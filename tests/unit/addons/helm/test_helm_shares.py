@@ -21,6 +21,6 @@ def test_hanging_charts_of_one_namespace_leave_workers_to_the_others(monkeypatch
         for task in tasks:
             task.cancel()
 
-    monkeypatch.setattr(master, "read", hang)
+    monkeypatch.setattr(master, "read_helm_chart", hang)
     asyncio.run(story())
     assert started == ["ann"] * master.NAMESPACE_WORKERS + ["bob"]

@@ -9,8 +9,8 @@ from random import Random
 import msgspec
 
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.addons.ingress.haproxy.render import Setup
-from wherry.addons.ingress.master import PARTS, Pods
+from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.master import PARTS, SecretDelivery
 from wherry.addons.ingress.table import STANDARD_PORTS, Certificate, Port
 from wherry.addons.ingress.views import Secret
 from wherry.api.kinds import DAEMON_SET
@@ -31,7 +31,7 @@ def test_an_archive_is_cut_into_parts_and_a_namespace_that_overfills_them_is_lef
     async def main() -> None:
         api = FakeApi(SystemClock())
         await api.create(DAEMON_SET, msgspec.json.encode({"metadata": {"name": NAME}}), NAMESPACE)
-        pods = Pods(api, Setup(default_pem="default"), PART_BYTES)
+        pods = SecretDelivery(api, HaproxySettings(default_pem="default"), PART_BYTES)
 
         async def deliver(*entries: Certificate | Port) -> tuple[int, set[object], str]:
             delivery = await pods.deliver((*STANDARD_PORTS, *entries), secrets)

@@ -5,7 +5,7 @@ from base64 import b64encode
 import pytest
 
 from support.pki import drafts
-from wherry.addons.ingress.secret import key_and_chain
+from wherry.addons.ingress.secret import parse_tls_secret
 from wherry.addons.ingress.views import SecretData
 
 
@@ -15,4 +15,4 @@ def test_haproxy_gets_the_key_under_its_right_label(label):
     certificate, key = own.sign(), drafts.key_pem(own.key)
     mislabelled = b64encode(key.replace(b"PRIVATE", label)).decode()
     data = SecretData(certificate=b64encode(certificate).decode(), key=mislabelled)
-    assert key_and_chain(data).encode() == certificate + key
+    assert parse_tls_secret(data).encode() == certificate + key

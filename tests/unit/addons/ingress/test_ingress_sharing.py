@@ -7,22 +7,22 @@ import pytest
 
 from support.controllers.why_reader import MemoryReader
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.cluster import IngressClusterView
 from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.haproxy.archive import default_certificate
-from wherry.addons.ingress.plan import plan
+from wherry.addons.ingress.haproxy.archive import generate_default_certificate
+from wherry.addons.ingress.plan import build_routing_plan
 from wherry.addons.ingress.table import HTTP, Certificate, Port, Rule
 from wherry.api import gateway, kinds
 from wherry.api.objects import EndpointSlice, Service, fence
-from wherry.explain.ask import judge
+from wherry.explain.ask import explain_state
 from wherry.explain.reader import CachedReader
 
 WEB = {"service": {"name": "web", "port": {"number": 80}}}
-PEM = base64.b64encode(default_certificate(1.8e9).encode()).decode()
+PEM = base64.b64encode(generate_default_certificate(1.8e9).encode()).decode()
 KINDS = {
-    "ingress_classes": (kinds.INGRESS_CLASS, views.Class),
+    "ingress_classes": (kinds.INGRESS_CLASS, views.ControllerClass),
     "ingresses": (kinds.INGRESS, views.Ingress),
-    "gateway_classes": (gateway.GATEWAY_CLASS, views.Class),
+    "gateway_classes": (gateway.GATEWAY_CLASS, views.ControllerClass),
     "gateways": (gateway.GATEWAY, gateway.Gateway),
     "routes": (gateway.HTTP_ROUTE, gateway.HttpRoute),
     "grants": (gateway.REFERENCE_GRANT, gateway.ReferenceGrant),
@@ -75,7 +75,9 @@ def planned(objects):
     }
     caches = {name: of(*each) for name, each in KINDS.items()}
     slices = [msgspec.convert(piece, EndpointSlice)]
-    return plan(Cluster(settings=views.Settings(), slices_of=lambda _: slices, **caches))
+    return build_routing_plan(
+        IngressClusterView(settings=views.IngressConfigMap(), slices_of=lambda _: slices, **caches)
+    )
 
 
 def served(result, namespace):
@@ -95,7 +97,7 @@ def warnings(result, key):
 
 def why(objects, key, forbidden=()):
     namespace, name = key.split("/")
-    return judge(
+    return explain_state(
         kinds.INGRESS, name, namespace, CachedReader(MemoryReader(objects, forbidden=forbidden))
     )
 

@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from wherry.addons.ingress import outside, views
-from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.cluster import IngressClusterView
 from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.ingress import Translated, translate_ingresses
-from wherry.addons.ingress.plan import plan
+from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
+from wherry.addons.ingress.plan import build_routing_plan
 from wherry.addons.ingress.table import Certificate
 from wherry.api.objects import EndpointSlice, Service
 
@@ -18,7 +18,7 @@ TRAEFIK = "traefik.ingress.kubernetes.io/"
 OLDER = "ingress.kubernetes.io/"
 
 
-def cluster(ingress: dict[str, Any], **external: str) -> Cluster:
+def cluster(ingress: dict[str, Any], **external: str) -> IngressClusterView:
     """Has the Service shop/web, and an ExternalName for each keyword."""
     specs = {name: {"type": "ExternalName", "externalName": to} for name, to in external.items()}
     specs["web"] = {"ports": [{"port": 80}]}
@@ -26,9 +26,11 @@ def cluster(ingress: dict[str, Any], **external: str) -> Cluster:
         {"addressType": kind, "ports": [{"port": 80}], "endpoints": [{"addresses": [address]}]}
         for kind, address in (("IPv4", "10.244.0.2"), ("FQDN", "127.0.0.1"))
     ]
-    return Cluster(
-        settings=views.Settings(),
-        ingress_classes={"c": views.Class(spec=views.ClassSpec(controller=views.CONTROLLER))},
+    return IngressClusterView(
+        settings=views.IngressConfigMap(),
+        ingress_classes={
+            "c": views.ControllerClass(spec=views.ControllerClassSpec(controller=views.CONTROLLER))
+        },
         ingresses={"shop/a": msgspec.convert(ingress, views.Ingress)},
         gateway_classes={},
         gateways={},
@@ -46,7 +48,7 @@ def cluster(ingress: dict[str, Any], **external: str) -> Cluster:
 
 def translated(
     annotations: dict[str, str], host: str = "shop.example", paths: int = 1
-) -> Translated:
+) -> TranslatedIngress:
     to = {"service": {"name": "web", "port": {"number": 80}}}
     rule = {
         "host": host,
@@ -148,15 +150,17 @@ def test_loopback_and_link_local_addresses_are_refused_in_every_spelling() -> No
     )
     for name in names.split():
         with pytest.raises(ValueError, match=r"loopback|host name"):
-            cluster({}, alias=name).backend("shop", "alias", 80)
+            cluster({}, alias=name).resolve_backend("shop", "alias", 80)
         assert outcome({"auth-url": f"http://{f'[{name}]' if ':' in name else name}/"}) == "closed"
     usual = ["192.168.1.5", "fd00::1", "nas.lan"]
-    assert [outside.checked(each) for each in ("192.168.1.5", "FD00:0::1", "NAS.lan.")] == usual
+    assert [
+        outside.validate_host(each) for each in ("192.168.1.5", "FD00:0::1", "NAS.lan.")
+    ] == usual
 
 
 def test_external_names_that_lead_to_each_other_end() -> None:
     with pytest.raises(ValueError, match="too many"):
-        cluster({}, one="two.shop", two="one.shop.svc").backend("shop", "one", 80)
+        cluster({}, one="two.shop", two="one.shop.svc").resolve_backend("shop", "one", 80)
 
 
 @pytest.mark.parametrize(("ranges", "paths", "statuses"), [(0, 1001, []), (9000, 99, [503, 503])])
@@ -198,8 +202,8 @@ def test_the_auth_server_is_asked_by_the_scheme_of_its_url(scheme: str, port: in
 
 
 def test_a_younger_ingress_without_rules_does_not_get_a_hosts_certificate() -> None:
-    class WithSecrets(Cluster):
-        def secret(self, namespace, name, parse):
+    class WithSecrets(IngressClusterView):
+        def read_secret(self, namespace, name, parse):
             return f"the certificate of {namespace}"
 
     def ingress(namespace: str, year: int, **spec: Any) -> views.Ingress:
@@ -210,6 +214,6 @@ def test_a_younger_ingress_without_rules_does_not_get_a_hosts_certificate() -> N
     both = {"ann/a": ingress("ann", 2026), "bob/a": ingress("bob", 2025, rules=[{"host": "x"}])}
     base = cluster({})
     fields = {each.name: getattr(base, each.name) for each in dataclasses.fields(base) if each.init}
-    table = plan(WithSecrets(**fields | {"ingresses": both})).table
+    table = build_routing_plan(WithSecrets(**fields | {"ingresses": both})).table
     first = next(each for each in table if isinstance(each, Certificate))
     assert first.pem == "the certificate of bob"

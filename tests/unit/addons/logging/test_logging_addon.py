@@ -13,7 +13,7 @@ URL = "https://logs.example:9200"
 
 
 def start(directory: Path, **secret: str) -> subprocess.CompletedProcess[str]:
-    objects = yaml.safe_load_all(addons.manifest(*addons.find(["logging"])))
+    objects = yaml.safe_load_all(addons.joined_manifest(*addons.find_addons(["logging"])))
     (files,) = (each["data"] for each in objects if each["kind"] == "ConfigMap")
     for name, text in {**files, "rsyslogd": '#!/bin/sh\nenv; cat "$4"'}.items():
         (directory / name).write_text(text)

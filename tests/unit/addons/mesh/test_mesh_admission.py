@@ -9,7 +9,7 @@ import pytest
 from support.apiserver.mesh_identity import running
 from support.apiserver.registry_world import ADMIN, in_world
 from support.objects.mesh import KINDS, Translated, obj, service
-from wherry.addons.mesh.master import define
+from wherry.addons.mesh.master import run_crd_controller
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.apiserver.verbs import ApiRequest
@@ -148,7 +148,7 @@ def body(kind, spec, **meta):
 
 async def dry_run(w, kind, spec, **meta):
     """Return the warnings."""
-    row = w.registry.catalogue.find(KINDS[kind].api_version, kind)
+    row = w.registry.catalogue.find_by_api_kind(KINDS[kind].api_version, kind)
     request = ApiRequest("create", row, "shop", user=ADMIN, dry_run=True)
     await w.registry.create(request, body(kind, spec, **meta))
     return request.warnings
@@ -194,7 +194,7 @@ async def an_object_from_before_can_be_changed_but_for_its_spec(w):
         kind, orjson.dumps(body(*source("ipBlocks: [a]"), finalizers=["a/b"])), "shop"
     )
     before = await w.objects(kinds.VALIDATING_ADMISSION_POLICY)
-    async with running(define(w.api, w.clock, Random(1))):
+    async with running(run_crd_controller(w.api, w.clock, Random(1))):
         assert await w.objects(kinds.VALIDATING_ADMISSION_POLICY) == before
         with pytest.raises(StatusError, match="neither an IP address"):
             await w.api.patch(kind, "a", b'{"spec": {"action": "DENY"}}', "shop")
@@ -214,7 +214,7 @@ def test_admission():
         await w.create(kinds.CLUSTER_ROLE, name="wherry:mesh")
         role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "a"}
         await w.create(kinds.CLUSTER_ROLE_BINDING, name="wherry:mesh", roleRef=role)
-        async with running(define(w.api, w.clock, Random(1))):
+        async with running(run_crd_controller(w.api, w.clock, Random(1))):
             await values_are_judged(w)
             await a_deny_for_http_without_ports_gets_a_warning(w)
         await an_object_from_before_can_be_changed_but_for_its_spec(w)

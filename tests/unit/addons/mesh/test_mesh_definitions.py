@@ -9,8 +9,8 @@ import pytest
 from support.apiserver.mesh_identity import running
 from support.apiserver.registry_world import in_world
 from support.objects.mesh import KINDS, obj
-from wherry.addons.mesh.istio import real_istio
-from wherry.addons.mesh.master import define
+from wherry.addons.mesh.istio import is_real_istio_installed
+from wherry.addons.mesh.master import run_crd_controller
 from wherry.addons.mesh.pilot import Pilot
 from wherry.api import kinds
 from wherry.api.errors import StatusError
@@ -50,7 +50,9 @@ def test_what_is_not_served_is_refused_by_name_and_the_rest_gets_a_status():
         await prepare(w)
         pilot = Pilot(w.api, w.clock, Random(1))
         async with running(
-            define(w.api, w.clock, Random(1)), pilot.follow(), pilot.write_statuses()
+            run_crd_controller(w.api, w.clock, Random(1)),
+            pilot.watch_and_publish(),
+            pilot.write_statuses(),
         ):
             for kind, spec, words in REFUSED:
                 with pytest.raises(StatusError) as refusal:
@@ -77,15 +79,15 @@ def test_the_add_on_stands_back_where_istio_is_applied_over_it(caplog):
     async def run(w):
         await prepare(w)
         name = KINDS["VirtualService"].qualified
-        async with running(define(w.api, w.clock, Random(1))):
-            assert not await real_istio(w.api)
+        async with running(run_crd_controller(w.api, w.clock, Random(1))):
+            assert not await is_real_istio_installed(w.api)
             theirs = {
                 "metadata": {"labels": {"release": "istio"}},
                 "spec": {"names": {"shortNames": ["x"]}},
             }
             await w.api.patch(kinds.CUSTOM_RESOURCE_DEFINITION, name, orjson.dumps(theirs))
             await asyncio.sleep(10)
-            assert await real_istio(w.api)
+            assert await is_real_istio_installed(w.api)
             stored = await w.get(kinds.CUSTOM_RESOURCE_DEFINITION, name)
             assert stored["spec"]["names"]["shortNames"] == ["x"]
             await create(w, "AuthorizationPolicy", "targetRefs: []")

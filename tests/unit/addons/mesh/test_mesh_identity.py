@@ -17,7 +17,7 @@ from support.controllers.default_rights import Rights, user_named
 from wherry.addons.mesh.identity import root as roots
 from wherry.addons.mesh.identity.signer import BUNDLE, NAME, REPLACE
 from wherry.agent.pod.checkpoint import NoCheckpoint
-from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.host import LinuxPodHost
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.runtime.config import pod_ref
@@ -44,7 +44,7 @@ class Node:
     def __init__(self, w, root):
         self.root, self.changed, self.lacking, rng = root, 0, set(), Random(2)
         api = Rights(LocalApi(w.registry, user_named(NODE)), NODE, self.lacking)
-        api.related = w.registry.authorizer._graph.related
+        api.related = w.registry.authorizer._graph.belongs_to_node
         events = EventRecorder(api, w.clock, "kubelet", rng=rng)
         certificates = PodCertificates(api, "n1", w.clock, rng, events, self._change)
         self.parts = (events, certificates)
@@ -54,7 +54,7 @@ class Node:
             ReferenceCache(api, NoCheckpoint(), rng, self._change),
             None,
             TokenSource(api, w.clock),
-            PodSettings(log_root=str(root / "logs")),
+            NodePodSettings(log_root=str(root / "logs")),
             NodeFacts("n1", ""),
             lambda: False,
             certificates=certificates,
@@ -234,7 +234,7 @@ def test_a_root_that_cannot_sign(tmp_path, age_s, key, reason):
     async def run(w):
         await prepare(w)
         old = roots.create_root(w.clock.now() - age_s)
-        await put_root(w, roots.Root(old.certificate, key or old.key))
+        await put_root(w, roots.RootCA(old.certificate, key or old.key))
         async with running(leader(w)), agent(w, tmp_path) as node:
             assert set(await reasons(w, "kube-system")) == {reason}
             if reason == "RootInvalid":
@@ -251,9 +251,9 @@ def test_a_root_that_cannot_sign(tmp_path, age_s, key, reason):
 
 def test_an_old_root_is_trusted_as_long_as_its_certificates_live():
     new = roots.create_root(2e9, roots.create_root(2e9 - DAY_S))
-    assert roots.next_root(new, 2e9 + roots.LEAF_S - 1, asked=False) == new
-    later = roots.next_root(new, 2e9 + roots.LEAF_S, asked=False)
-    assert (later.bundle, later.cross) == (new.certificate.decode(), b"")
+    assert roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S - 1, asked=False) == new
+    later = roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S, asked=False)
+    assert (later.trust_bundle, later.cross) == (new.certificate.decode(), b"")
 
 
 def test_openssl_accepts_every_pair_of_pods_during_a_replacement(tmp_path):
@@ -263,11 +263,13 @@ def test_openssl_accepts_every_pair_of_pods_during_a_replacement(tmp_path):
 
     def accepted(signed_by, trusting) -> bool:
         key, file = create_key(), tmp_path / "pem"
-        chain = roots.issue(signed_by, "spiffe://a/b", public_key_of(key), now - 60, now + DAY_S)
+        chain = roots.issue_svid(
+            signed_by, "spiffe://a/b", public_key_of(key), now - 60, now + DAY_S
+        )
         file.write_bytes(key + chain.encode())
         serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         serving.load_cert_chain(file)
-        asking = ssl.create_default_context(cadata=trusting.bundle)
+        asking = ssl.create_default_context(cadata=trusting.trust_bundle)
         asking.check_hostname = False
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
         client, server = asking.wrap_bio(down, up), serving.wrap_bio(up, down, server_side=True)
@@ -282,4 +284,4 @@ def test_openssl_accepts_every_pair_of_pods_during_a_replacement(tmp_path):
 
     assert all(accepted(a, b) for a in (old, new) for b in (old, new))
     assert not accepted(other, new)
-    assert not accepted(old, roots.Root(new.certificate, new.key))
+    assert not accepted(old, roots.RootCA(new.certificate, new.key))

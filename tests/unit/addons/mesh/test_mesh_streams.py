@@ -2,53 +2,57 @@
 
 import pytest
 
-from wherry.addons.mesh.feed import Feed
-from wherry.addons.mesh.translate import Output
+from wherry.addons.mesh.feed import XdsFeed
+from wherry.addons.mesh.translate import TranslationOutput
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, Resource
-from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, Key
-from wherry.xds.session import Session
+from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, ResourceKey
+from wherry.xds.session import DeltaSession
 
 WORDS = {CLUSTER: "cluster", ENDPOINTS: "endpoints", LISTENER: "listener", ROUTES: "routes"}
 
 
-def listener(name: str, pod: str = "", node: str = "", prefix: str = "a") -> Output:
-    return Output({Key(pod, LISTENER, name): {"name": name, "stat_prefix": prefix}}, node)
+def listener(name: str, pod: str = "", node: str = "", prefix: str = "a") -> TranslationOutput:
+    return TranslationOutput(
+        {ResourceKey(pod, LISTENER, name): {"name": name, "stat_prefix": prefix}}, node
+    )
 
 
-def sent(feed: Feed, to) -> list[str]:
+def sent(feed: XdsFeed, to) -> list[str]:
     feed.publish()
-    response = feed.difference(to)
-    names = [f"+{Key.parse(each.name).name}" for each in response.resources]
-    return sorted(names + [f"-{Key.parse(each).name}" for each in response.removed_resources])
+    response = feed.next_delta_response(to)
+    names = [f"+{ResourceKey.parse(each.name).name}" for each in response.resources]
+    return sorted(
+        names + [f"-{ResourceKey.parse(each).name}" for each in response.removed_resources]
+    )
 
 
 def test_a_node_gets_what_changed_and_nothing_of_other_nodes():
-    feed = Feed()
+    feed = XdsFeed()
     node = feed.subscribe("n1", {})
-    feed.put(("a",), listener("shared"))
-    feed.put(("b",), listener("mine", "p1", "n1"))
-    feed.put(("c",), listener("theirs", "p2", "n2"))
-    assert not feed.difference(node).resources
+    feed.stage_resources(("a",), listener("shared"))
+    feed.stage_resources(("b",), listener("mine", "p1", "n1"))
+    feed.stage_resources(("c",), listener("theirs", "p2", "n2"))
+    assert not feed.next_delta_response(node).resources
     assert sent(feed, node) == ["+mine", "+shared"]
-    feed.put(("a",), listener("shared"))
-    feed.put(("b",), listener("mine", "p1", "n1", "b"))
+    feed.stage_resources(("a",), listener("shared"))
+    feed.stage_resources(("b",), listener("mine", "p1", "n1", "b"))
     assert sent(feed, node) == ["+mine"]
 
-    feed.put(("a",), Output())
+    feed.stage_resources(("a",), TranslationOutput())
     feed.publish()
-    claimed = {**node.versions, str(Key("p2", LISTENER, "theirs")): "old"}
+    claimed = {**node.versions, str(ResourceKey("p2", LISTENER, "theirs")): "old"}
     assert sent(feed, feed.subscribe("n1", claimed)) == ["-shared", "-theirs"]
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
 def test_a_cluster_ip_passes_to_another_service(order):
-    feed = Feed()
+    feed = XdsFeed()
     node = feed.subscribe("n1", {})
-    feed.put(("old",), listener("ip"))
+    feed.stage_resources(("old",), listener("ip"))
     sent(feed, node)
-    changes = [(("old",), Output()), (("new",), listener("ip", prefix="b"))]
+    changes = [(("old",), TranslationOutput()), (("new",), listener("ip", prefix="b"))]
     for each in order:
-        feed.put(*changes[each])
+        feed.stage_resources(*changes[each])
     assert sent(feed, node) == ["+ip"]
 
 
@@ -56,7 +60,7 @@ class Envoy:
     """The sidecar of pod `p`, which has the cluster `a` and the routes `r`."""
 
     def __init__(self):
-        self.session, self.store, self.nonces = Session("p"), {}, {}
+        self.session, self.store, self.nonces = DeltaSession("p"), {}, {}
         self.change({("p", LISTENER, "inbound"): "1", ("other", LISTENER, "secret"): "1"})
         self.change(
             {
@@ -74,10 +78,10 @@ class Envoy:
 
     def change(self, versions):
         for key, version in versions.items():
-            self.store[Key(*key)] = Resource(name=key[2], version=version)
+            self.store[ResourceKey(*key)] = Resource(name=key[2], version=version)
             if not version:
-                del self.store[Key(*key)]
-        self.session.notice(Key(*key) for key in versions)
+                del self.store[ResourceKey(*key)]
+        self.session.mark_changed(ResourceKey(*key) for key in versions)
         return self.heard()
 
     def ask(self, kind, *names, **fields):
@@ -139,7 +143,7 @@ def test_policies_that_envoy_refuses_close_the_pod():
 
 def test_a_new_stream_gets_only_the_difference():
     envoy = Envoy()
-    envoy.session = Session("p")
+    envoy.session = DeltaSession("p")
     assert envoy.ask(LISTENER, initial_resource_versions={"inbound": "1", "gone": "1"}) == [
         "listener -gone"
     ]

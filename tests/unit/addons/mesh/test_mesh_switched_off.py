@@ -7,9 +7,9 @@ import orjson
 from support.apiserver.mesh_identity import create_pod, running
 from support.apiserver.registry_world import in_world
 from support.objects.mesh import KINDS, obj
-from wherry.addons.mesh.definitions import definitions
+from wherry.addons.mesh.definitions import build_crds
 from wherry.api import kinds
-from wherry.controllers.manifests.mesh_off import MeshOff
+from wherry.controllers.manifests.mesh_off import MeshLeftoverReporter
 from wherry.machine import addons
 
 KIND = KINDS["AuthorizationPolicy"]
@@ -18,23 +18,23 @@ ROLE = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": 
 
 def test_sidecars_and_policies_are_a_problem_until_they_are_gone(tmp_path):
     async def run(w):
-        watcher = MeshOff(tmp_path, w.api, w.clock)
+        watcher = MeshLeftoverReporter(tmp_path, w.api, w.clock)
         await asyncio.wait_for(watcher.run(), 1)  # the cluster never had a mesh
 
         await w.create(kinds.CLUSTER_ROLE_BINDING, name="wherry:mesh", roleRef=ROLE)
-        (definition,) = (e for e in definitions() if e["metadata"]["name"] == KIND.qualified)
+        (definition,) = (e for e in build_crds() if e["metadata"]["name"] == KIND.qualified)
         await w.api.create(kinds.CUSTOM_RESOURCE_DEFINITION, orjson.dumps(definition))
         await asyncio.sleep(2)
         policy = obj(KIND.kind, "default/a", {}) | {"apiVersion": KIND.api_version}
         await w.api.create(KIND, orjson.dumps(policy), "default")
         await create_pod(w, "default", {"name": "web", "labels": {"wherry.io/sidecar": "true"}})
-        addons.write_manifests(tmp_path, addons.find(["mesh"]))
+        addons.write_manifests(tmp_path, addons.find_addons(["mesh"]))
         await asyncio.wait_for(watcher.run(), 1)
-        assert watcher.problem() is None
+        assert watcher.leftovers_message() is None
 
         addons.write_manifests(tmp_path, [])
         async with running(watcher.run()):
-            assert "sidecar (1, such as default/web)" in watcher.problem()
+            assert "sidecar (1, such as default/web)" in watcher.leftovers_message()
             assert "status" not in await w.get(
                 KIND, "a", "default"
             )  # another master has the add-on
@@ -43,9 +43,12 @@ def test_sidecars_and_policies_are_a_problem_until_they_are_gone(tmp_path):
             await asyncio.sleep(30)
             (condition,) = (await w.get(KIND, "a", "default"))["status"]["conditions"]
             assert (condition["status"], condition["reason"]) == ("False", "MeshOff")
-            assert "so policies of the mesh (1, such as default/a) protect" in watcher.problem()
+            assert (
+                "so policies of the mesh (1, such as default/a) protect"
+                in watcher.leftovers_message()
+            )
             await w.api.delete(KIND, "a", "default")
             await asyncio.sleep(30)
-            assert watcher.problem() is None
+            assert watcher.leftovers_message() is None
 
     in_world(run)

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from support.objects.mesh import Translated, endpoints, obj, pod, service, settings
-from wherry.addons.mesh.encode import encode
+from wherry.addons.mesh.encode import encode_resource
 from wherry.api import mesh
 from wherry.api.objects.service import derived_name
-from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, Key
+from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, ResourceKey
 
 WEB = service("web", "10.96.0.1", [("http", 80, 8080), ("db", 3306, 3306)])
 V1, V2 = pod("web-v1", "10.1.0.1"), pod("web-v2", "10.1.0.2", node="n2")
@@ -25,7 +25,7 @@ def virtual(rule: str, name: str = "web", host: str = "web"):
 
 def hosts(found: Translated, cluster: str = HTTP) -> dict[str, bool]:
     """Whether each endpoint gets mutual TLS."""
-    (group,) = found.resources[Key("", ENDPOINTS, cluster)]["endpoints"]
+    (group,) = found.resources[ResourceKey("", ENDPOINTS, cluster)]["endpoints"]
     return {
         each["endpoint"]["address"]["socket_address"]["address"]: "metadata" in each
         for each in group["lb_endpoints"]
@@ -34,7 +34,7 @@ def hosts(found: Translated, cluster: str = HTTP) -> dict[str, bool]:
 
 def chains(found: Translated, port: int) -> list[str]:
     """What happens to a sidecar's connection to a port of V1, and to that of anybody else."""
-    every = found.resources[Key("web-v1", LISTENER, "inbound")]["filter_chains"]
+    every = found.resources[ResourceKey("web-v1", LISTENER, "inbound")]["filter_chains"]
     on = {
         n: [c for c in every if c["filter_chain_match"].get("destination_port", 0) == n]
         for n in (port, 0)
@@ -63,23 +63,23 @@ def test_endpoints_get_mutual_tls_if_they_have_a_sidecar():
 
 def test_the_cluster_knows_an_identity_before_its_pod_is_ready():
     found = Translated(WEB, V1, endpoints(WEB, [V1], ready=False))
-    before = found.resources[Key("", CLUSTER, HTTP)]
+    before = found.resources[ResourceKey("", CLUSTER, HTTP)]
     assert (
         hosts(found),
         V1["spec"]["serviceAccountName"] in str(before["transport_socket_matches"]),
     ) == ({}, True)
     found.put(endpoints(WEB, [V1], ready=False, serving=True))
     assert hosts(found) == {"10.1.0.1": True}
-    assert found.resources[Key("", CLUSTER, HTTP)] == before
+    assert found.resources[ResourceKey("", CLUSTER, HTTP)] == before
 
 
 def test_an_address_belongs_to_the_newest_pod():
     found = Translated(*SHOP)
-    assert Key("", LISTENER, "10.1.0.1_8080") in found.resources
+    assert ResourceKey("", LISTENER, "10.1.0.1_8080") in found.resources
     heir = pod("other-v1", "10.1.0.1", sidecar=False)
     heir["metadata"]["creationTimestamp"] = "2030-01-01T00:00:00Z"
     found.put(heir)
-    assert Key("", LISTENER, "10.1.0.1_8080") not in found.resources
+    assert ResourceKey("", LISTENER, "10.1.0.1_8080") not in found.resources
 
 
 STRICT, OPEN, FOR_V1 = (
@@ -232,7 +232,7 @@ def test_header_values_have_variables_and_the_host_is_rewritten():
         "{request: {set: {Host: other, a: '%REQ(b)% 1%%', c: '1%', d: '%ENVIRONMENT(HOME)%'}}}"
     )
     table = Translated(*SHOP, virtual(f"{TO_WEB}, headers: {changes}")).resources[
-        Key("", ROUTES, HTTP)
+        ResourceKey("", ROUTES, HTTP)
     ]
     route = table["virtual_hosts"][0]["routes"][0]
     values = [each["header"]["value"] for each in route["request_headers_to_add"]]
@@ -263,7 +263,9 @@ def test_a_policy_changes_only_the_chains_of_its_ports(before, after, closed):
         server = pod("web-v1", "10.1.0.1")
         server["spec"]["containers"][0]["ports"] = [{"containerPort": 7000}]
         policies = [obj("AuthorizationPolicy", "a", f"{{{spec}}}")] if spec else []
-        found = Translated(WEB, server, *policies).resources[Key("web-v1", LISTENER, "inbound")]
+        found = Translated(WEB, server, *policies).resources[
+            ResourceKey("web-v1", LISTENER, "inbound")
+        ]
         return found["filter_chains"]
 
     old, new = listed(before), listed(after)
@@ -291,19 +293,19 @@ def test_a_route_keeps_the_status_of_other_controllers():
     theirs = {"parentRef": {"name": "gateway"}, "controllerName": "wherry.io/ingress"}
     route = obj("HTTPRoute", "a", PARENT, status={"parents": [theirs]})
     unit = ("object", "HTTPRoute", "shop/a")
-    (write,) = Translated(*SHOP, route).units[unit].report.actions(1.0)
+    (write,) = Translated(*SHOP, route).units[unit].report.status_actions(1.0)
     assert [each["controllerName"] for each in write.body["status"]["parents"]] == [
         "wherry.io/ingress",
         "wherry.io/mesh",
     ]
-    assert Translated(*SHOP, route | write.body).units[unit].report.actions(99.0) == []
+    assert Translated(*SHOP, route | write.body).units[unit].report.status_actions(99.0) == []
 
 
 def test_wrong_settings_get_a_warning():
     found = Translated(
         settings(tracing_otlp="jaeger.shop:4317\r\n", tracing_sampling="1,5", trace="on")
     )
-    messages = [each.message for each in found.units["settings",].report.actions(0)]
+    messages = [each.message for each in found.units["settings",].report.status_actions(0)]
     assert [each.split()[0] for each in messages] == ["trace", "tracing.sampling:", "Service"]
 
 
@@ -353,4 +355,4 @@ def test_any_history_of_changes_gives_what_a_fresh_start_gives():
         for key, content in found.resources.items():
             if str(content) not in encoded:
                 encoded.add(str(content))
-                encode(key, content)  # fails for a field that Envoy lacks
+                encode_resource(key, content)  # fails for a field that Envoy lacks

@@ -7,16 +7,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.addons.multicluster.clusterset import merge
-from wherry.addons.multicluster.links import allocate, choose
-from wherry.addons.multicluster.token import Token, parse
+from wherry.addons.multicluster.clusterset import merge_exports
+from wherry.addons.multicluster.links import allocate_link_ports, choose_gateway
+from wherry.addons.multicluster.token import InvitationToken, parse
 from wherry.api.errors import ConfigError
 from wherry.api.objects import Node
 from wherry.api.objects.cluster_link import MAX_OFFERS, ClusterLink, Offer
-from wherry.proxy.link.session import MAX_BYTES, Message, decode
+from wherry.proxy.link.session import MAX_BYTES, GatewayMessage, decode
 
 KEY = "A" * 43 + "="
-TOKEN = Token("0123456789abcdef", KEY, KEY, ("192.0.2.1:51830", "[2001:db8::1]:9"), 1)
+TOKEN = InvitationToken("0123456789abcdef", KEY, KEY, ("192.0.2.1:51830", "[2001:db8::1]:9"), 1)
 OFFER = {"namespace": "shop", "service": "web", "port": 80}
 
 
@@ -84,7 +84,7 @@ def test_the_largest_valid_message_fits_and_unknown_fields_are_dropped() -> None
     longest = dict.fromkeys(("namespace", "service", "name"), "a" * 63)
     longest |= {"appProtocol": ".".join(["a" * 62] * 4) + "/" + "A_" * 31 + "a"}
     message = decode(sent(*[OFFER | longest | {"address": "192.0.2.1"}] * MAX_OFFERS))
-    assert isinstance(message, Message)
+    assert isinstance(message, GatewayMessage)
     assert decode(msgspec.json.encode(message)) == message
 
 
@@ -115,24 +115,24 @@ def offers(*ports: str, affinity_s: int = 0) -> list[Offer]:
     ],
 )
 def test_an_import_has_all_ports_that_fit_beside_the_local_ones(here, there, ports, reason) -> None:
-    found = merge({"local": here, "west": there})
+    found = merge_exports({"local": here, "west": there})
     assert " ".join(f"{each.name}:{each.port}" for each in found.ports) == ports
-    assert found.conflict()[1:3] == (reason != "NoConflicts", reason)
-    assert found.affinity_s == here[0].affinity_seconds
+    assert found.conflict_condition()[1:3] == (reason != "NoConflicts", reason)
+    assert found.affinity_timeout_s == here[0].affinity_seconds
 
 
 @given(st.sets(st.integers(0, 500), max_size=200), st.sets(st.integers(0, 500), max_size=200))
 def test_a_port_stays_with_its_service_and_is_not_handed_on_at_once(first, second) -> None:
-    before = allocate(sorted(first), {})
-    after = allocate(sorted(second), before)
+    before = allocate_link_ports(sorted(first), {})
+    after = allocate_link_ports(sorted(second), before)
     assert after.keys() == second
     assert len({*before.values(), *after.values()}) == len(first | second)
     assert all(after[key] == before[key] for key in first & second)
 
 
 def test_ports_run_out_for_the_newcomers() -> None:
-    assert allocate("abc", {"c": 61000}, most=2).keys() == {"a", "c"}
-    assert sorted(allocate(range(5000), {}).values()) == list(range(61000, 65536))
+    assert allocate_link_ports("abc", {"c": 61000}, most=2).keys() == {"a", "c"}
+    assert sorted(allocate_link_ports(range(5000), {}).values()) == list(range(61000, 65536))
 
 
 EXPIRED = {"invitation": {"publicKey": KEY, "expires": "1970-01-01T00:00:01Z"}}
@@ -159,6 +159,6 @@ def test_a_silent_gateway_is_followed_by_the_next_ready_node(present, silent, sp
 
     body = {"spec": {"id": TOKEN.id, **spec}, "status": {"gateway": {"node": present, "term": 7}}}
     nodes = [node("c", True), node("b", False), node("a", True)]
-    found = choose(msgspec.convert(body, ClusterLink), nodes, 5.0, silent=silent)
+    found = choose_gateway(msgspec.convert(body, ClusterLink), nodes, 5.0, silent=silent)
     assert found.node == chosen
     assert (found.term > 7) == (bool(chosen) and (silent or chosen != present))

@@ -7,20 +7,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import ConflictError
-from wherry.apiserver.apply import Tracker, problems
+from wherry.apiserver.apply import ManagedFieldsTracker, find_schema_errors
 from wherry.apiserver.apply.entries import ANCIENT, MAX_UPDATERS, decode
-from wherry.apiserver.apply.fieldset import FieldSet, difference, paths
-from wherry.apiserver.apply.types import type_of
-from wherry.apiserver.apply.walk import configured
-from wherry.apiserver.rest.query import manager_of
+from wherry.apiserver.apply.fieldset import FieldSet, difference, iter_paths
+from wherry.apiserver.apply.types import merge_type_of
+from wherry.apiserver.apply.walk import configured_fields
+from wherry.apiserver.rest.query import manager_from_user_agent
 
 DEPLOYMENT = ("apps", "v1", "Deployment")
 NEW: dict[str, Any] = {"metadata": {}}
 Object = dict[str, Any]
 
 
-def tracker(manager: str, second: int = 0, subresource: str = "") -> Tracker:
-    return Tracker(DEPLOYMENT, manager, f"2026-11-20T10:00:{second:02}Z", subresource)
+def tracker(manager: str, second: int = 0, subresource: str = "") -> ManagedFieldsTracker:
+    return ManagedFieldsTracker(DEPLOYMENT, manager, f"2026-11-20T10:00:{second:02}Z", subresource)
 
 
 def deployment(*containers: Object, **spec: Any) -> Object:
@@ -40,12 +40,12 @@ def apply(
 
 
 def update(live: Object, manager: str, new: Object, second: int = 0, sent: Any = None) -> Object:
-    entries = tracker(manager, second).updated(live, new, sent)
+    entries = tracker(manager, second).fields_after_update(live, new, sent)
     return {**new, "metadata": {**new["metadata"], "managedFields": entries}}
 
 
 def create(manager: str, obj: Object) -> Object:
-    entries = tracker(manager).created(obj)
+    entries = tracker(manager).fields_after_create(obj)
     return {**obj, "metadata": {**obj["metadata"], "managedFields": entries}}
 
 
@@ -103,7 +103,7 @@ def test_a_subresource_is_named_in_the_conflict() -> None:
     live = create("kubectl", deployment(replicas=1))
     live = {**live, "metadata": {**live["metadata"]}}
     scaled = {**live, "spec": {"replicas": 2}}
-    entries = tracker("autoscaler", subresource="scale").updated(live, scaled, None)
+    entries = tracker("autoscaler", subresource="scale").fields_after_update(live, scaled, None)
     scaled = {**scaled, "metadata": {**live["metadata"], "managedFields": entries}}
     with pytest.raises(ConflictError, match='"autoscaler" with subresource "scale" using apps/v1'):
         apply(scaled, "me", deployment(replicas=5))
@@ -165,7 +165,7 @@ def test_times_change_with_what_was_changed_and_not_else() -> None:
 
 def test_an_object_that_nobody_manages_was_there_before_the_first_apply() -> None:
     live = deployment(replicas=1)
-    assert tracker("editor").updated(live, deployment(replicas=2), None) == []
+    assert tracker("editor").fields_after_update(live, deployment(replicas=2), None) == []
     with pytest.raises(
         ConflictError, match=r'"before-first-apply" using apps/v1: \.spec\.replicas'
     ):
@@ -199,7 +199,7 @@ def test_too_many_updaters_become_ancient_changes() -> None:
         assert len(entries) <= MAX_UPDATERS
     names = [e["manager"] for e in entries]
     assert names == [ANCIENT, *(f"m{n:02}" for n in range(6, 15))]
-    every = set().union(*(set(paths(e["fieldsV1"])) for e in entries))
+    every = set().union(*(set(iter_paths(e["fieldsV1"])) for e in entries))
     assert {p[-1] for p in every} == {"f:replicas", "f:labels", *(f"f:l{n}" for n in range(14))}  # fmt: skip
 
 
@@ -243,11 +243,11 @@ def with_ports(ports: Any) -> Object:
     ],
 )  # fmt: skip
 def test_what_the_types_of_a_configuration_cannot_hold(config: Object, why: list[str]) -> None:
-    assert problems(config, DEPLOYMENT) == why
+    assert find_schema_errors(config, DEPLOYMENT) == why
 
 
 def test_an_element_needs_a_key_or_its_default() -> None:
-    found = problems({"secrets": [{}]}, ("", "v1", "ServiceAccount"))
+    found = find_schema_errors({"secrets": [{}]}, ("", "v1", "ServiceAccount"))
     assert found == [f".secrets: element 0: {KEYLESS}"]
 
 
@@ -278,7 +278,7 @@ def test_kubectl_goes_on_from_its_own_client_side_apply() -> None:
     ],
 )
 def test_a_manager_is_named_after_its_program(agent: str, name: str) -> None:
-    assert manager_of(agent) == name
+    assert manager_from_user_agent(agent) == name
 
 
 # -- invariants ---------------------------------------------------------------------------------
@@ -323,7 +323,7 @@ def history(steps: list[tuple[str, Object, bool]]) -> Object:
 def leaves(obj: Object) -> dict[tuple[str, ...], Any]:
     """Return what stands at each path that a configuration can own."""
     found: dict[tuple[str, ...], Any] = {}
-    for path in paths(configured(obj, type_of(DEPLOYMENT))):
+    for path in iter_paths(configured_fields(obj, merge_type_of(DEPLOYMENT))):
         found[path] = _at(obj, path)
     return found
 
@@ -349,16 +349,16 @@ def test_an_applier_owns_what_it_applies_and_the_object_says_it(
 ) -> None:
     live = history(before)
     after = apply(live, manager, config, force=True)
-    said = configured(config, type_of(DEPLOYMENT))
+    said = configured_fields(config, merge_type_of(DEPLOYMENT))
     assert owned(after, manager) == said
     shown = leaves(after)
     for path, value in leaves(config).items():
         assert shown[path] == value
-    everything = set(paths(configured(after, type_of(DEPLOYMENT))))
+    everything = set(iter_paths(configured_fields(after, merge_type_of(DEPLOYMENT))))
     for entry in after["metadata"]["managedFields"]:
         assert not {
-            p for p in paths(entry["fieldsV1"]) if p not in everything and p[-1] != "f:args"
-        } - {p for p in paths(entry["fieldsV1"]) if _is_container(p)}
+            p for p in iter_paths(entry["fieldsV1"]) if p not in everything and p[-1] != "f:args"
+        } - {p for p in iter_paths(entry["fieldsV1"]) if _is_container(p)}
 
 
 def _is_container(path: tuple[str, ...]) -> bool:
@@ -378,7 +378,7 @@ def test_without_force_nothing_of_others_is_changed(
     for entry in live["metadata"].get("managedFields", []):
         if entry["manager"] != manager:
             assert owned(after, entry["manager"]) == entry["fieldsV1"]
-            for path in paths(entry["fieldsV1"]):
+            for path in iter_paths(entry["fieldsV1"]):
                 assert now[path] == was[path]
 
 
@@ -400,9 +400,9 @@ def test_what_is_not_said_any_more_goes_unless_somebody_else_says_it(
     others: set[tuple[str, ...]] = set()
     for entry in after["metadata"]["managedFields"]:
         if entry["manager"] != "alice":
-            others |= set(paths(entry["fieldsV1"]))
+            others |= set(iter_paths(entry["fieldsV1"]))
     shown = leaves(after)
-    for path in paths(given_up):
+    for path in iter_paths(given_up):
         kept_by_others = path in others
         if not any(other[: len(path)] == path for other in others):
             assert path not in shown
@@ -421,11 +421,11 @@ def test_an_update_leaves_each_changed_field_with_one_owner(
     was, now = leaves(live), leaves(after)
     entries = decode(after["metadata"]["managedFields"]) or {}
     for path, value in now.items():
-        owners = [o for o in entries.values() if path in set(paths(o.fields))]
+        owners = [o for o in entries.values() if path in set(iter_paths(o.fields))]
         if was.get(path) != value:
             assert [(o.manager.name, o.manager.operation) for o in owners] == [(manager, "Update")]
     for each in entries.values():
-        for path in paths(each.fields):
+        for path in iter_paths(each.fields):
             assert path in now or _is_container(path) or path[-1] == "f:args"
 
 
@@ -437,9 +437,9 @@ def test_force_moves_what_differs_and_shares_what_is_the_same(
     after = apply(live, "eve", config, force=True)
     was, now = leaves(live), leaves(after)
     for entry in live["metadata"].get("managedFields", []):
-        kept = set(paths(owned(after, entry["manager"]) or {}))
-        for path in paths(entry["fieldsV1"]):
+        kept = set(iter_paths(owned(after, entry["manager"]) or {}))
+        for path in iter_paths(entry["fieldsV1"]):
             if path in was and now.get(path) == was[path]:
                 assert path in kept, "it was taken away though nothing changed"
-            elif path in was and path in set(paths(owned(after, "eve"))):
+            elif path in was and path in set(iter_paths(owned(after, "eve"))):
                 assert path not in kept, "two own a field that one of them changed"

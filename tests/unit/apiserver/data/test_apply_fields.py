@@ -12,11 +12,11 @@ from wherry.apiserver.apply.fieldset import (
     format_path,
     intersection,
     is_valid,
-    paths,
+    iter_paths,
     union,
 )
-from wherry.apiserver.apply.types import type_of
-from wherry.apiserver.apply.walk import changes, configured
+from wherry.apiserver.apply.types import merge_type_of
+from wherry.apiserver.apply.walk import configured_fields, diff_fields
 
 POD = ("", "v1", "Pod")
 DEPLOYMENT = ("apps", "v1", "Deployment")
@@ -47,16 +47,16 @@ def _with_selves(node: FieldSet, at: tuple[str, ...], of: Paths) -> FieldSet:
 
 @given(some_paths)
 def test_a_set_of_paths_survives_its_wire_form(one: Paths) -> None:
-    assert set(paths(field_set(one))) == one
+    assert set(iter_paths(field_set(one))) == one
     assert is_valid(field_set(one))
 
 
 @given(some_paths, some_paths)
 def test_the_algebra_is_that_of_sets_of_paths(one: Paths, other: Paths) -> None:
     a, b = field_set(one), field_set(other)
-    assert set(paths(union(a, b))) == one | other
-    assert set(paths(difference(a, b))) == one - other
-    assert set(paths(intersection(a, b))) == one & other
+    assert set(iter_paths(union(a, b))) == one | other
+    assert set(iter_paths(difference(a, b))) == one - other
+    assert set(iter_paths(intersection(a, b))) == one & other
     assert (a, b) == (field_set(one), field_set(other))  # neither was changed
     assert bool(difference(a, b)) == bool(one - other)
     assert bool(intersection(a, b)) == bool(one & other)
@@ -136,7 +136,7 @@ C: Any = 'k:{"name":"c"}'
 def test_a_configuration_owns_what_it_says(
     gvk: tuple[str, str, str], config: dict[str, Any], fields: FieldSet
 ) -> None:
-    assert configured(config, type_of(gvk)) == fields
+    assert configured_fields(config, merge_type_of(gvk)) == fields
 
 
 EMPTY: dict[str, Any] = {"metadata": {}}
@@ -171,5 +171,5 @@ EMPTY: dict[str, Any] = {"metadata": {}}
 def test_a_write_owns_what_it_changes(
     gvk: tuple[str, str, str], old: Any, new: Any, changed: FieldSet, removed: FieldSet
 ) -> None:
-    found = changes(old, new, type_of(gvk))
+    found = diff_fields(old, new, merge_type_of(gvk))
     assert (found.changed, found.removed) == (changed, removed)

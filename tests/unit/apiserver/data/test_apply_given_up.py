@@ -31,7 +31,7 @@ async def apply(w, kind, manager, spec):
         "metadata": {"name": "a"},
         "spec": spec,
     }
-    row = w.registry.catalogue.of(kind)
+    row = w.registry.catalogue.resource_for(kind)
     request = ApiRequest("patch", row, "default", "a", user=ADMIN, field_manager=manager)
     return orjson.loads((await w.registry.patch(request, obj, PatchType.APPLY)).object)
 

@@ -9,11 +9,11 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.api.kinds import Kind
-from wherry.apiserver.apply import Tracker
-from wherry.apiserver.apply.fieldset import format_path, paths, without_trees
+from wherry.apiserver.apply import ManagedFieldsTracker
+from wherry.apiserver.apply.fieldset import format_path, iter_paths, without_subtrees
 from wherry.apiserver.registry import intent
-from wherry.apiserver.registry.managed import of_review
-from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.registry.managed import with_review_managed_fields
+from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
@@ -28,7 +28,7 @@ SCALER = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "nam
 
 def owned(obj: Object, manager: str = "me") -> set[str]:
     mine = [e for e in obj["metadata"].get("managedFields", ()) if e["manager"] == manager]
-    return {format_path(path) for entry in mine for path in paths(entry["fieldsV1"])}
+    return {format_path(path) for entry in mine for path in iter_paths(entry["fieldsV1"])}
 
 
 async def write(
@@ -37,7 +37,10 @@ async def write(
     """Create the object `x`, or patch it."""
     meta = {"name": "x"} | obj.get("metadata", {})
     body = {"apiVersion": kind.api_version, "kind": kind.kind, **obj, "metadata": meta}
-    verbs, at = Versions(w.registry, clock=w.clock), "default" if kind.namespaced else ""
+    verbs, at = (
+        VersionConvertingVerbs(w.registry, clock=w.clock),
+        "default" if kind.namespaced else "",
+    )
     verb, name = ("patch", "x") if how else ("create", "")
     request = ApiRequest(verb, BUILT_IN[kind], at, name, user=ADMIN, field_manager=by, **more)
     written = await (verbs.patch(request, body, how) if how else verbs.create(request, body))
@@ -91,8 +94,8 @@ def test_a_field_that_a_service_loses_with_its_type_keeps_its_owner() -> None:
 )
 def test_common_writes_take_no_copy(kind: Kind) -> None:
     obj = {"metadata": {}, "spec": {"containers": [C], "template": {"spec": {"containers": [C]}}}}
-    assert intent.of_create(BUILT_IN[kind], obj, generated=False) is None
-    assert intent.of_update(BUILT_IN[kind], obj) is None
+    assert intent.copy_sent_for_create(BUILT_IN[kind], obj, generated=False) is None
+    assert intent.copy_sent_for_update(BUILT_IN[kind], obj) is None
 
 
 def test_the_writer_of_a_status_owns_a_field_that_is_dropped() -> None:
@@ -139,14 +142,14 @@ def test_an_apply_replaces_all_elements_of_one_key() -> None:
     twice = [{"name": "a", "value": "1"}, {"name": "a", "value": "2"}]
     live = {"metadata": {"name": "x"}, "spec": {"containers": [C | {"env": twice}]}}
     config = {"metadata": {}, "spec": {"containers": [{"name": "c", "env": [{"name": "a"}]}]}}
-    applied = Tracker(("", "v1", "Pod"), "me", "").apply(live, config, force=True)
+    applied = ManagedFieldsTracker(("", "v1", "Pod"), "me", "").apply(live, config, force=True)
     assert applied.object["spec"]["containers"] == [C | {"env": [{"name": "a"}]}]
 
 
 def test_a_missing_key_is_left_out_of_the_path() -> None:
     device = {"driver": "d", "pool": "p", "device": "x"}
-    tracker = Tracker(("resource.k8s.io", "v1", "ResourceClaim"), "me", "")
-    managers = tracker.created({"status": {"devices": [device]}})
+    tracker = ManagedFieldsTracker(("resource.k8s.io", "v1", "ResourceClaim"), "me", "")
+    managers = tracker.fields_after_create({"status": {"devices": [device]}})
     path = '.status.devices[device="x",driver="d",pool="p"]'
     assert path in owned({"metadata": {"managedFields": managers}})
 
@@ -161,9 +164,11 @@ def test_a_missing_key_is_left_out_of_the_path() -> None:
     ],
 )
 def test_without_trees(fields: Object, left: Object) -> None:
-    assert without_trees(fields, {"f:a": {"f:b": {}}, "f:c": {}}) == left
+    assert without_subtrees(fields, {"f:a": {"f:b": {}}, "f:c": {}}) == left
 
 
 def test_a_review_names_its_sender() -> None:
     kind = Kind("authorization.k8s.io", "v1", "SubjectAccessReview", "subjectaccessreviews")
-    assert owned(of_review(kind, {"spec": {"user": "u"}}, "me", now=0)) == {".spec.user"}
+    assert owned(with_review_managed_fields(kind, {"spec": {"user": "u"}}, "me", now=0)) == {
+        ".spec.user"
+    }

@@ -9,19 +9,19 @@ import pytest
 
 from support.apiserver.documents import CATALOGUE, DISCOVERY
 from wherry.api import kinds
-from wherry.apiserver.documents.discovery import Discovery, aggregated_version
-from wherry.apiserver.documents.document import Document
+from wherry.apiserver.documents.discovery import Discovery, preferred_discovery_version
+from wherry.apiserver.documents.document import CachedDocument
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 
 
-def read(document: Document | None) -> Any:
+def read(document: CachedDocument | None) -> Any:
     assert document is not None
-    assert gzip.decompress(document.gzipped) == document.body
+    assert gzip.decompress(document.gzipped_body) == document.body
     return orjson.loads(document.body)
 
 
 def test_legacy_roots() -> None:
-    core = read(DISCOVERY.core("192.0.2.1:6443"))
+    core = read(DISCOVERY.api_versions("192.0.2.1:6443"))
     assert core == {
         "kind": "APIVersions",
         "versions": ["v1"],
@@ -29,7 +29,7 @@ def test_legacy_roots() -> None:
             {"clientCIDR": "0.0.0.0/0", "serverAddress": "192.0.2.1:6443"}
         ],
     }
-    groups = read(DISCOVERY.groups())["groups"]
+    groups = read(DISCOVERY.api_group_list())["groups"]
     assert [group["name"] for group in groups] == [
         "apps",
         "batch",
@@ -56,18 +56,18 @@ def test_legacy_roots() -> None:
     ]
     apps = {"groupVersion": "apps/v1", "version": "v1"}
     assert groups[0] == {"name": "apps", "versions": [apps], "preferredVersion": apps}
-    assert read(DISCOVERY.group("apps"))["kind"] == "APIGroup"
+    assert read(DISCOVERY.api_group("apps"))["kind"] == "APIGroup"
 
 
 def test_what_is_not_served_has_no_document() -> None:
-    assert DISCOVERY.group("") is None
-    assert DISCOVERY.group("extensions") is None
-    assert DISCOVERY.resources("apps", "v2") is None
-    assert DISCOVERY.resources("", "v2") is None
+    assert DISCOVERY.api_group("") is None
+    assert DISCOVERY.api_group("extensions") is None
+    assert DISCOVERY.api_resource_list("apps", "v2") is None
+    assert DISCOVERY.api_resource_list("", "v2") is None
 
 
 def entries(group: str = "", version: str = "v1") -> dict[str, Any]:
-    document = read(DISCOVERY.resources(group, version))
+    document = read(DISCOVERY.api_resource_list(group, version))
     return {entry["name"]: entry for entry in document["resources"]}
 
 
@@ -137,7 +137,7 @@ def test_aggregated_says_the_same_as_legacy(version: str) -> None:
     discovery = DISCOVERY
     seen = {}
     for core in (True, False):
-        document = discovery.aggregated(version, core=core)
+        document = discovery.aggregated_discovery(version, core=core)
         assert document.content_type == (
             f"application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
         )
@@ -151,7 +151,7 @@ def test_aggregated_says_the_same_as_legacy(version: str) -> None:
                         sub["subresource"]: sub["verbs"] for sub in row.get("subresources", ())
                     }
     expected: dict[tuple[str, str, str], dict[str, list[str]]] = {}
-    for group, served in {(r.kind.group, r.kind.version) for r in CATALOGUE.rows}:
+    for group, served in {(r.kind.group, r.kind.version) for r in CATALOGUE.served_resources}:
         for name, entry in entries(group, served).items():
             plural, _, sub = name.partition("/")
             expected.setdefault((group, served, plural), {})[sub] = entry["verbs"]
@@ -181,14 +181,14 @@ def test_aggregated_says_the_same_as_legacy(version: str) -> None:
     ],
 )
 def test_accept_headers(accept: str, version: str | None) -> None:
-    assert aggregated_version(accept) == version
+    assert preferred_discovery_version(accept) == version
 
 
 def test_documents_are_computed_once_and_follow_their_rows() -> None:
     discovery = Discovery(Catalogue([BUILT_IN[kinds.POD]]))
-    assert discovery.core("a:1") is discovery.core("a:1")
-    assert read(discovery.groups())["groups"] == []
-    assert discovery.core("a:1").etag.strip('"') == discovery.core("a:1").hash
+    assert discovery.api_versions("a:1") is discovery.api_versions("a:1")
+    assert read(discovery.api_group_list())["groups"] == []
+    assert discovery.api_versions("a:1").etag.strip('"') == discovery.api_versions("a:1").hash
 
 
 def test_resources_come_by_name_as_get_all_prints_them() -> None:
@@ -200,6 +200,6 @@ def test_resources_come_by_name_as_get_all_prints_them() -> None:
         "replicasets",
         "statefulsets",
     ]
-    for group in read(DISCOVERY.aggregated("v2", core=True))["items"]:
+    for group in read(DISCOVERY.aggregated_discovery("v2", core=True))["items"]:
         names = [row["resource"] for row in group["versions"][0]["resources"]]
         assert names == sorted(names)

@@ -19,7 +19,7 @@ WRITE = {"dryRun", "fieldManager", "fieldValidation"}
 
 
 def read(path: str) -> dict[str, Any]:
-    document = OPENAPI.group_version(path)
+    document = OPENAPI.v3_group_version(path)
     assert document is not None
     content: dict[str, Any] = orjson.loads(document.body)
     return content
@@ -37,19 +37,19 @@ def references(value: Any) -> Iterator[str]:
 
 
 def test_the_root_names_every_group_version_with_its_hash() -> None:
-    root = orjson.loads(OPENAPI.root().body)["paths"]
+    root = orjson.loads(OPENAPI.v3_index().body)["paths"]
     assert set(root) == {
         f"{'apis' if row.kind.group else 'api'}/{row.kind.api_version}"
-        for row in CATALOGUE.rows
+        for row in CATALOGUE.served_resources
         if row.answered_by != "metrics"
     }
     assert {"api/v1", "apis/autoscaling/v1", "apis/autoscaling/v2"} <= set(root)
     for path, entry in root.items():
-        document = OPENAPI.group_version(path)
+        document = OPENAPI.v3_group_version(path)
         assert document is not None
         assert entry == {"serverRelativeURL": f"/openapi/v3/{path}?hash={document.hash}"}
-    assert OPENAPI.group_version("apis/extensions/v1beta1") is None
-    assert OPENAPI.group_version("root") is None
+    assert OPENAPI.v3_group_version("apis/extensions/v1beta1") is None
+    assert OPENAPI.v3_group_version("root") is None
 
 
 @pytest.mark.parametrize("path", ["api/v1", "apis/apps/v1", "apis/wherry.io/v1"])
@@ -67,7 +67,7 @@ def test_v2_references_lead_somewhere() -> None:
 def test_every_kind_can_be_patched_with_dry_run() -> None:
     """kubectl looks at the PATCH operation of a kind to see whether the server can do these."""
     found = {}
-    for path in orjson.loads(OPENAPI.root().body)["paths"]:
+    for path in orjson.loads(OPENAPI.v3_index().body)["paths"]:
         for item in read(path)["paths"].values():
             if "patch" in item:
                 gvk = item["patch"]["x-kubernetes-group-version-kind"]
@@ -194,7 +194,7 @@ def test_reviews_and_our_own_kinds_are_described() -> None:
 
 def test_documents_are_deterministic() -> None:
     again = OpenApi(Catalogue())
-    assert again.root().etag == OPENAPI.root().etag
+    assert again.v3_index().etag == OPENAPI.v3_index().etag
     assert again.v2_protobuf().etag == OPENAPI.v2_protobuf().etag
 
 
@@ -214,7 +214,7 @@ def test_without_the_extra_there_are_types_and_no_prose() -> None:
         check=True,
         env={"PYTHONPATH": ":".join(sys.path)},
     )
-    full = OPENAPI.group_version("api/v1")
+    full = OPENAPI.v3_group_version("api/v1")
     assert full is not None
     assert 100_000 < int(done.stdout) < len(full.body)
 
@@ -323,7 +323,7 @@ def test_version_3_has_nothing_that_go_would_omit() -> None:
 
 
 def test_v3_protobuf_says_what_the_json_says() -> None:
-    document = OPENAPI.group_version("apis/coordination.k8s.io/v1")
+    document = OPENAPI.v3_group_version("apis/coordination.k8s.io/v1")
     content = orjson.loads(document.body)
     binary = OPENAPI.v3_protobuf("apis/coordination.k8s.io/v1", document)
     assert OPENAPI.v3_protobuf("apis/coordination.k8s.io/v1", document) is binary

@@ -13,7 +13,7 @@ from wherry.apiserver.bodies.patch import (
     json_equal,
     json_patch,
     merge_patch,
-    operation_of,
+    operation_index,
     unknown_members,
 )
 
@@ -214,5 +214,5 @@ def test_merge_patch_is_idempotent(doc: Any, patch: Any) -> None:
 def test_what_an_operation_does_not_have_is_found_with_its_place() -> None:
     ops = [{"op": "test", "path": "/a"}, {"op": "test", "path": "/a", "foo": 1}, 1]
     (unknown,) = unknown_members(ops)
-    assert (unknown, operation_of(unknown)) == ('unknown field "[1].foo"', 1)
+    assert (unknown, operation_index(unknown)) == ('unknown field "[1].foo"', 1)
     assert unknown_members("x") == []

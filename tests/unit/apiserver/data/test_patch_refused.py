@@ -12,7 +12,7 @@ from wherry.apiserver.registry.request import apply_patch
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN, normalize
-from wherry.kinds.schema.unstructured import refusal
+from wherry.kinds.schema.unstructured import conversion_error
 
 TWICE = 'duplicate field "data.a"'
 
@@ -90,7 +90,7 @@ def test_patches_that_make_no_object(
     ],
 )
 def test_values_that_the_converter_refuses(value: Any, go_type: str, why: str) -> None:
-    assert refusal(value, go_type) == why
+    assert conversion_error(value, go_type) == why
 
 
 def test_a_strict_body_is_refused_for_all_that_is_wrong_with_it() -> None:

@@ -34,7 +34,7 @@ def test_recorded_bodies(row: dict[str, Any]) -> None:
 def test_every_type_compiles() -> None:
     tables = get_tables()
     for name in tables.definitions.types:
-        assert tables.message(name, b"") == {}
+        assert tables.decode_message(name, b"") == {}
 
 
 # --- a small encoder: nested (number, value) pairs -----------------------------------------

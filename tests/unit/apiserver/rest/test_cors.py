@@ -4,8 +4,8 @@ import pytest
 
 from support.apiserver.rest_world import TOKEN, World, answer, in_world
 from wherry.api.errors import ConfigError
-from wherry.apiserver.rest.cors import Cors, parse_origins
-from wherry.http.message import Peer, Reply, Request, Stream
+from wherry.apiserver.rest.cors import CorsMiddleware, parse_origins
+from wherry.http.message import RemoteClient, Reply, Request, StreamingResponse
 
 ORIGINS = "^https://example.com(:|$),//[a-z]+\\.test$"
 ALLOW = "Access-Control-Allow-Origin"
@@ -13,8 +13,8 @@ ALLOW = "Access-Control-Allow-Origin"
 
 async def ask(world: World, method: str, origin: str, target: str = "/version") -> Reply:
     sent = {"authorization": f"Bearer {TOKEN}"} | ({"origin": origin} if origin else {})
-    door = Cors(world.door, parse_origins(ORIGINS))
-    return await door(Request(method, target, sent, list(sent.items()), b"", Peer()))
+    door = CorsMiddleware(world.door, parse_origins(ORIGINS))
+    return await door(Request(method, target, sent, list(sent.items()), b"", RemoteClient()))
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_refusals_and_streams_are_signed_too() -> None:
         refused = answer(await ask(world, "GET", origin, "/api/v1/nodes/none"))
         assert (refused.status, dict(refused.headers)[ALLOW]) == (404, origin)
         watch = await ask(world, "GET", origin, "/api/v1/nodes?watch=1")
-        assert isinstance(watch, Stream)
+        assert isinstance(watch, StreamingResponse)
         assert dict(watch.headers)[ALLOW] == origin
 
     in_world(story)

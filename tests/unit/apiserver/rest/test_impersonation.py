@@ -4,14 +4,16 @@ import pytest
 
 from support.apiserver.rest_world import World, answer, content, in_world
 from wherry.api.errors import BadRequestError, ForbiddenError
-from wherry.apiserver.access.gate import Decision, acting, impersonation
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.gate import AuthorizationDecision, effective_user, parse_impersonation
+from wherry.apiserver.verbs import RequestAttributes, User
 
 AUTHN = "authentication.k8s.io"
 
 
-def may(resource: str, name: str, *, group: str = "", sub: str = "", at: str = "") -> Attributes:
-    return Attributes("impersonate", group, "v1", resource, sub, at, name)
+def may(
+    resource: str, name: str, *, group: str = "", sub: str = "", at: str = ""
+) -> RequestAttributes:
+    return RequestAttributes("impersonate", group, "v1", resource, sub, at, name)
 
 
 JOE = may("users", "joe")
@@ -64,22 +66,22 @@ JOE = may("users", "joe")
     ],
 )
 def test_who_becomes_whom(
-    headers: list[tuple[str, str]], user: User, needed: list[Attributes]
+    headers: list[tuple[str, str]], user: User, needed: list[RequestAttributes]
 ) -> None:
-    found = impersonation([("accept", "*/*"), *headers])
+    found = parse_impersonation([("accept", "*/*"), *headers])
     assert found is not None
     assert found.user == user
     assert list(found.needed) == needed
 
 
 def test_nobody_is_asked_for() -> None:
-    assert impersonation([("accept", "*/*")]) is None
+    assert parse_impersonation([("accept", "*/*")]) is None
 
 
 @pytest.mark.parametrize("name", ["impersonate-group", "impersonate-uid", "impersonate-extra-a"])
 def test_groups_of_nobody(name: str) -> None:
     with pytest.raises(BadRequestError, match="without impersonating a user"):
-        impersonation([(name, "x")])
+        parse_impersonation([(name, "x")])
 
 
 @pytest.mark.parametrize("allowed", [True, False])
@@ -110,8 +112,8 @@ class Granted:
     def __init__(self, *pairs: tuple[str, str]) -> None:
         self.pairs = pairs
 
-    def decide(self, _: User, asked: Attributes) -> Decision:
-        return Decision((asked.verb, asked.resource) in self.pairs)
+    def authorize(self, _: User, asked: RequestAttributes) -> AuthorizationDecision:
+        return AuthorizationDecision((asked.verb, asked.resource) in self.pairs)
 
 
 ROBOT = "system:serviceaccount:a:robot"
@@ -142,11 +144,11 @@ def test_constrained_to_reading_pods(mode, name, group, verb, subresource, first
     ]
     what = (f"impersonate-on:{mode}:get", "pods")
     headers = [("impersonate-user", name), *([("impersonate-group", group)] if group else [])]
-    asked = Attributes(verb, "", "v1", "pods", subresource, "a", "p")
+    asked = RequestAttributes(verb, "", "v1", "pods", subresource, "a", "p")
 
     def groups(*granted):
         try:
-            return acting(Granted(*granted), client, headers, asked).groups[0]
+            return effective_user(Granted(*granted), client, headers, asked).groups[0]
         except ForbiddenError:
             return None
 

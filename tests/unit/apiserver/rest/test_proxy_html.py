@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import BadGatewayError
-from wherry.apiserver.tunnel.proxy.html import Page, is_page
+from wherry.apiserver.tunnel.proxy.html import HtmlUrlRewriter, is_rewritable_html
 
 
 def other(url: str) -> str:
@@ -15,10 +15,10 @@ def other(url: str) -> str:
 
 
 def passed(page: bytes, size: int = 0) -> bytes:
-    one = Page(other)
+    one = HtmlUrlRewriter(other)
     step = size or max(1, len(page))
     out = [b"".join(one.feed(page[at : at + step])) for at in range(0, len(page), step)]
-    return b"".join(out) + one.end()
+    return b"".join(out) + one.flush_remainder()
 
 
 PAGES = [
@@ -72,8 +72,8 @@ def test_how_a_page_comes_changes_nothing(page: str, size: int) -> None:
 
 @given(st.lists(PIECES, max_size=20).map("".join))
 def test_only_urls_change(page: str) -> None:
-    one = Page(lambda url: url)
-    assert b"".join(one.feed(page.encode())) + one.end() == page.encode()
+    one = HtmlUrlRewriter(lambda url: url)
+    assert b"".join(one.feed(page.encode())) + one.flush_remainder() == page.encode()
     assert passed(page.encode()).replace(b"/P/", b"/") == page.encode()
 
 
@@ -83,23 +83,23 @@ HOSTILE = [b"<a ", b'<a "', b"<!--", b"<a '\"", b"</script", b"<script>", b"<a %
 @pytest.mark.parametrize("hostile", HOSTILE)
 def test_no_page_is_dear(hostile: bytes) -> None:
     """What is kept is bounded; quadratic work on this much would take minutes."""
-    one = Page(other)
+    one = HtmlUrlRewriter(other)
     data = hostile * (2_000_000 // len(hostile))
     out = 0
     for at in range(0, len(data), 65536):
         out += sum(map(len, one.feed(data[at : at + 65536])))
         assert min(at + 65536, len(data)) - out <= 8 * 1024
-    assert out + len(one.end()) == len(data)
+    assert out + len(one.flush_remainder()) == len(data)
 
 
 def test_a_gzipped_page_is_inflated_in_pieces() -> None:
     bomb = b'<a href="/x">' + b" " * 20_000_000
-    one = Page(other, gzipped=True)
+    one = HtmlUrlRewriter(other, gzipped=True)
     pieces = list(one.feed(gzip.compress(bomb)))
     assert max(map(len, pieces)) <= 300 * 1024
-    assert (b"".join(pieces) + one.end()).startswith(b'<a href="/P/x"> ')
+    assert (b"".join(pieces) + one.flush_remainder()).startswith(b'<a href="/P/x"> ')
     with pytest.raises(BadGatewayError):
-        list(Page(other, gzipped=True).feed(b"plain"))
+        list(HtmlUrlRewriter(other, gzipped=True).feed(b"plain"))
 
 
 KINDS = [
@@ -116,4 +116,4 @@ KINDS = [
 
 @pytest.mark.parametrize(("status", "headers", "expected"), KINDS)
 def test_what_is_a_page(status: int, headers: dict[str, str], expected: bool) -> None:
-    assert is_page(status, list(headers.items())) is expected
+    assert is_rewritable_html(status, list(headers.items())) is expected

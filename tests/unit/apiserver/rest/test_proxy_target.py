@@ -14,8 +14,6 @@ from wherry.api.objects import (
     ServicePort,
 )
 from wherry.apiserver.tunnel.proxy.target import (
-    Asked,
-    Candidate,
     EndpointsAddress,
     EndpointsPort,
     EndpointsSubset,
@@ -24,31 +22,33 @@ from wherry.apiserver.tunnel.proxy.target import (
     ProxyPod,
     ProxyPodSpec,
     ProxyPort,
+    ProxyTarget,
+    ReadyEndpoint,
     check_address,
-    of_endpoints,
-    of_slices,
-    parse_name,
+    parse_proxy_target,
     pod_port,
-    service_port,
+    ready_from_endpoints,
+    ready_from_slices,
+    service_port_name,
 )
 
 NAMES = [
-    ("echo", Asked("echo")),
-    ("echo:80", Asked("echo", "80")),
-    ("echo:web", Asked("echo", "web")),
-    ("echo:", Asked("echo")),
-    ("https:echo:web", Asked("echo", "web", "https")),
-    ("https:echo:", Asked("echo", "", "https")),
-    ("http:echo:80", Asked("echo", "80", "http")),
-    (":echo:80", Asked("echo", "80")),
-    ("https:echo", Asked("https", "echo")),
+    ("echo", ProxyTarget("echo")),
+    ("echo:80", ProxyTarget("echo", "80")),
+    ("echo:web", ProxyTarget("echo", "web")),
+    ("echo:", ProxyTarget("echo")),
+    ("https:echo:web", ProxyTarget("echo", "web", "https")),
+    ("https:echo:", ProxyTarget("echo", "", "https")),
+    ("http:echo:80", ProxyTarget("echo", "80", "http")),
+    (":echo:80", ProxyTarget("echo", "80")),
+    ("https:echo", ProxyTarget("https", "echo")),
 ]
 
 
 @pytest.mark.parametrize(("text", "asked"), NAMES)
-def test_names(text: str, asked: Asked) -> None:
-    assert parse_name(text, "pod") == asked
-    assert asked.secure == (asked.scheme == "https")
+def test_names(text: str, asked: ProxyTarget) -> None:
+    assert parse_proxy_target(text, "pod") == asked
+    assert asked.uses_https == (asked.scheme == "https")
 
 
 @pytest.mark.parametrize(
@@ -56,13 +56,13 @@ def test_names(text: str, asked: Asked) -> None:
 )
 def test_names_that_are_none(text: str) -> None:
     with pytest.raises(BadRequestError, match=r'^invalid service request "'):
-        parse_name(text, "service")
+        parse_proxy_target(text, "service")
 
 
 @given(st.text(":ahtps", max_size=12))
 def test_any_name_is_read_or_refused(text: str) -> None:
     try:
-        asked = parse_name(text, "pod")
+        asked = parse_proxy_target(text, "pod")
     except BadRequestError:
         return
     assert asked.name
@@ -83,24 +83,24 @@ WEB, ADMIN = (
     ProxyPort(name="web", container_port=8080),
     ProxyPort(name="admin", container_port=9000),
 )
-POD_PORTS: list[tuple[ProxyPod, Asked, int | str]] = [
-    (pod((), (WEB, ADMIN)), Asked("p"), 8080),
-    (pod(()), Asked("p"), 80),
-    (pod(()), Asked("p", "", "https"), 443),
-    (pod((WEB,)), Asked("p", "1"), 1),
-    (pod((WEB,)), Asked("p", "65535"), 65535),
-    (pod((WEB,), (ADMIN,)), Asked("p", "admin"), 9000),
-    (pod((WEB,)), Asked("p", "nope"), "dial tcp: lookup tcp/nope: unknown port"),
-    (pod((WEB,)), Asked("p", "0"), "dial tcp: address 0: invalid port"),
-    (pod((WEB,)), Asked("p", "65536"), "dial tcp: address 65536: invalid port"),
-    (pod((WEB,)), Asked("p", "9" * 5000), f"dial tcp: address {'9' * 5000}: invalid port"),
-    (pod((WEB,)), Asked("p", "٣"), "dial tcp: lookup tcp/٣: unknown port"),
-    (pod((WEB,)), Asked("p", "-1"), "dial tcp: lookup tcp/-1: unknown port"),
+POD_PORTS: list[tuple[ProxyPod, ProxyTarget, int | str]] = [
+    (pod((), (WEB, ADMIN)), ProxyTarget("p"), 8080),
+    (pod(()), ProxyTarget("p"), 80),
+    (pod(()), ProxyTarget("p", "", "https"), 443),
+    (pod((WEB,)), ProxyTarget("p", "1"), 1),
+    (pod((WEB,)), ProxyTarget("p", "65535"), 65535),
+    (pod((WEB,), (ADMIN,)), ProxyTarget("p", "admin"), 9000),
+    (pod((WEB,)), ProxyTarget("p", "nope"), "dial tcp: lookup tcp/nope: unknown port"),
+    (pod((WEB,)), ProxyTarget("p", "0"), "dial tcp: address 0: invalid port"),
+    (pod((WEB,)), ProxyTarget("p", "65536"), "dial tcp: address 65536: invalid port"),
+    (pod((WEB,)), ProxyTarget("p", "9" * 5000), f"dial tcp: address {'9' * 5000}: invalid port"),
+    (pod((WEB,)), ProxyTarget("p", "٣"), "dial tcp: lookup tcp/٣: unknown port"),
+    (pod((WEB,)), ProxyTarget("p", "-1"), "dial tcp: lookup tcp/-1: unknown port"),
 ]
 
 
 @pytest.mark.parametrize(("one", "asked", "expected"), POD_PORTS)
-def test_ports_of_a_pod(one: ProxyPod, asked: Asked, expected: int | str) -> None:
+def test_ports_of_a_pod(one: ProxyPod, asked: ProxyTarget, expected: int | str) -> None:
     try:
         found: int | str = pod_port(one, asked)
     except ServiceUnavailableError as error:
@@ -128,7 +128,7 @@ SERVICE_PORTS: list[tuple[tuple[ServicePort, ...], str, str]] = [
 @pytest.mark.parametrize(("ports", "asked", "expected"), SERVICE_PORTS)
 def test_ports_of_a_service(ports: tuple[ServicePort, ...], asked: str, expected: str) -> None:
     try:
-        found = service_port(ports, Asked("s", asked))
+        found = service_port_name(ports, ProxyTarget("s", asked))
     except ServiceUnavailableError as error:
         found = f"{error.code} {error.message}"
     assert found == expected
@@ -154,12 +154,12 @@ def test_endpoints_that_may_be_asked() -> None:
         EndpointSlice(endpoints=endpoints, ports=ports),
         EndpointSlice(endpoints=endpoints, ports=ports[:1]),
     ]
-    assert of_slices(slices, "web", "a") == [
-        Candidate("10.0.0.1", 2, "p"),
-        Candidate("10.0.0.3", 2, "q"),
+    assert ready_from_slices(slices, "web", "a") == [
+        ReadyEndpoint("10.0.0.1", 2, "p"),
+        ReadyEndpoint("10.0.0.3", 2, "q"),
     ]
     unnamed = EndpointSlice(endpoints=endpoints[:1], ports=[EndpointPort(name=None, port=3)])
-    assert of_slices([unnamed], "", "a") == [Candidate("10.0.0.1", 3, "p")]
+    assert ready_from_slices([unnamed], "", "a") == [ReadyEndpoint("10.0.0.1", 3, "p")]
 
 
 def test_endpoints_of_the_old_kind() -> None:
@@ -172,8 +172,8 @@ def test_endpoints_of_the_old_kind() -> None:
         EndpointsSubset(addresses=addresses, ports=(EndpointsPort(port=1),)),
         EndpointsSubset(addresses=addresses, ports=(EndpointsPort(name="x", port=2),)),
     )
-    found = of_endpoints(ProxyEndpoints(subsets=subsets), "", "a")
-    assert found == [Candidate("10.0.0.1", 1, "p")]
+    found = ready_from_endpoints(ProxyEndpoints(subsets=subsets), "", "a")
+    assert found == [ReadyEndpoint("10.0.0.1", 1, "p")]
 
 
 @pytest.mark.parametrize(

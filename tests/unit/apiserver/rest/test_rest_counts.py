@@ -5,7 +5,7 @@ from contextlib import aclosing
 from support.apiserver.rest_world import World, in_world
 from support.apiserver.verbs_stub import event
 from wherry.client.api import EventType
-from wherry.http.message import Stream
+from wherry.http.message import StreamingResponse
 
 PODS = "/api/v1/namespaces/a/pods"
 
@@ -44,7 +44,7 @@ def test_a_watch_is_counted_while_it_lasts() -> None:
 
         world.verbs.events.put_nowait([event(EventType.ADDED, "m", 1)])
         watch = await world.ask("GET", f"{PODS}?watch=1")
-        assert isinstance(watch, Stream)
+        assert isinstance(watch, StreamingResponse)
         async with aclosing(watch.chunks) as lines:
             await anext(lines)
             assert open_now() == 1

@@ -6,7 +6,7 @@ import pytest
 
 from support.apiserver.rest_world import World, in_world
 from support.objects.every_kind import SERVED
-from wherry.http.message import Response, Stream
+from wherry.http.message import Response, StreamingResponse
 
 ENDPOINTS = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"
 STATUSES = "v1 ComponentStatus is deprecated in v1.19+"
@@ -21,8 +21,8 @@ async def warnings(world: World, method: str, target: str, **headers: str) -> tu
     if method == "PATCH":
         headers["content_type"] = MERGE
     reply = await world.ask(method, target, body, **headers)
-    assert isinstance(reply, Response | Stream)
-    if isinstance(reply, Stream):
+    assert isinstance(reply, Response | StreamingResponse)
+    if isinstance(reply, StreamingResponse):
         await reply.chunks.aclose()
     return reply.status, [value for name, value in reply.headers if name == "Warning"]
 

@@ -14,7 +14,7 @@ from support.apiserver.verbs_stub import event
 from wherry.api.errors import ExpiredError
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig, TokenIssuer
 from wherry.client.api import EventType
-from wherry.http.message import Peer, Reply, Request, Response, Stream
+from wherry.http.message import RemoteClient, Reply, Request, Response, StreamingResponse
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 
@@ -103,7 +103,7 @@ def test_delete_collection() -> None:
 
 
 async def first_lines(reply: Reply, count: int) -> list[Any]:
-    assert isinstance(reply, Stream)
+    assert isinstance(reply, StreamingResponse)
     raw = b""
     while raw.count(b"\n") < count:
         raw += await anext(reply.chunks)
@@ -136,7 +136,7 @@ def test_a_watch_lasts_as_long_as_the_server_says_unless_its_client_does(
     async def story(world: World) -> None:
         world.verbs.events.put_nowait(None)
         reply = await world.ask("GET", f"/api/v1/configmaps?watch=1{query}")
-        assert isinstance(reply, Stream)
+        assert isinstance(reply, StreamingResponse)
         assert [piece async for piece in reply.chunks] == []
         assert world.verbs.calls[-1][-1].timeout_s == lasts_s
 
@@ -205,7 +205,7 @@ def test_a_certificate_is_remembered_whatever_token_comes_with_it() -> None:
     certificate = issue(ca, Subject("jane", ()), now_s=NOW).certificate
 
     async def story(world: World) -> None:
-        peer = Peer("", certificate)
+        peer = RemoteClient("", certificate)
         world.gate.forbidden |= {("jane", "get"), ("bob", "get")}
         for header in ("Bearer wrong", "", "Bearer t", "Basic YTpi"):
             sent = {"authorization": header}
@@ -217,7 +217,7 @@ def test_a_certificate_is_remembered_whatever_token_comes_with_it() -> None:
 
 def test_a_certificate_is_asked_about_again_when_its_time_is_over() -> None:
     ca = create_ca("ca", now_s=NOW)
-    peer = Peer("", issue(ca, Subject("jane", ()), now_s=NOW).certificate)
+    peer = RemoteClient("", issue(ca, Subject("jane", ()), now_s=NOW).certificate)
 
     async def story(world: World) -> None:
         async def ask(path: str) -> Response:
@@ -251,7 +251,9 @@ def test_a_browser_shows_its_token_among_subprotocols() -> None:
             "sec-websocket-protocol": "base64url.bearer.authorization.k8s.io.dA, v4.channel.k8s.io"
         }
         for upgrade, said in ((True, 'User "bob" cannot get'), (False, "Unauthorized")):
-            request = Request("GET", "/api/v1/nodes/n", sent, [], b"", Peer(), upgrade=upgrade)
+            request = Request(
+                "GET", "/api/v1/nodes/n", sent, [], b"", RemoteClient(), upgrade=upgrade
+            )
             assert said in content(await world.door(request))["message"]
 
     in_world(story)
@@ -462,7 +464,7 @@ def test_a_timeout_that_the_client_asked_for() -> None:
             for none in ("", "0", "0s", "-5s", "30s"):
                 assert (await world.get(f"{path}?timeout={none}")).status != 400
         watch = await world.ask("GET", "/api/v1/nodes?watch=1&timeout=soon")
-        assert isinstance(watch, Stream)
+        assert isinstance(watch, StreamingResponse)
 
     in_world(story)
 

@@ -6,9 +6,9 @@ import yaml
 
 from support.apiserver.rest_world import POD, World, content, in_world
 from support.apiserver.verbs_stub import event
-from wherry.apiserver.rest.render import indented
+from wherry.apiserver.rest.render import with_indented_json
 from wherry.client.api import EventType
-from wherry.http.message import Response, Stream
+from wherry.http.message import Response, StreamingResponse
 
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 
@@ -116,7 +116,7 @@ def test_watches_in_a_version_of_old(as_kind: str) -> None:
     async def story(world: World) -> None:
         accept = f"application/json;as={as_kind};g=meta.k8s.io;v=v1beta1"
         reply = await world.ask("GET", "/api/v1/configmaps?watch=1", accept=accept)
-        assert isinstance(reply, Stream)
+        assert isinstance(reply, StreamingResponse)
         for kind in (EventType.ADDED, EventType.BOOKMARK):
             world.verbs.events.put_nowait([event(kind, "m", 5)])
         world.verbs.events.put_nowait(None)
@@ -141,7 +141,7 @@ def test_compact_json_ends_with_a_newline(path: str) -> None:
 
 def test_what_nobody_can_read_stays_in_one_line() -> None:
     for size, lines in ((1000, 3), (1 << 20, 1)):
-        reply = indented(Response(200, orjson.dumps({"data": "x" * size})))
+        reply = with_indented_json(Response(200, orjson.dumps({"data": "x" * size})))
         assert isinstance(reply, Response)
         assert len(bytes(reply.body).splitlines()) == lines
         assert content(reply) == {"data": "x" * size}

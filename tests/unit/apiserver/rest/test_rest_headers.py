@@ -3,8 +3,8 @@
 import pytest
 
 from wherry.api.errors import NotAcceptableError, UnsupportedMediaError
-from wherry.apiserver.access.gate import bearer, websocket_bearer
-from wherry.apiserver.rest.accept import OBJECT, YAML, Form, negotiate, patch_type
+from wherry.apiserver.access.gate import parse_bearer_token, websocket_bearer_token
+from wherry.apiserver.rest.accept import OBJECT, YAML, ResponseFormat, negotiate, parse_patch_type
 from wherry.apiserver.rest.render import warning_header, warning_headers
 from wherry.client.api import PatchType
 
@@ -15,41 +15,44 @@ FORMS = [
     ("", OBJECT),
     ("*/*", OBJECT),
     ("application/json", OBJECT),
-    (f"{TABLE},{TABLE_BETA},application/json", Form("Table")),
-    (f"{TABLE_BETA},application/json", Form("Table", BETA)),
-    (f"{TABLE_BETA}", Form("Table", BETA)),
-    (f"{TABLE_BETA};q=0.5,{TABLE};q=0.8,application/json;q=0.1", Form("Table")),
-    (f"application/json;q=0.9,{TABLE}", Form("Table")),
+    (f"{TABLE},{TABLE_BETA},application/json", ResponseFormat("Table")),
+    (f"{TABLE_BETA},application/json", ResponseFormat("Table", BETA)),
+    (f"{TABLE_BETA}", ResponseFormat("Table", BETA)),
+    (f"{TABLE_BETA};q=0.5,{TABLE};q=0.8,application/json;q=0.1", ResponseFormat("Table")),
+    (f"application/json;q=0.9,{TABLE}", ResponseFormat("Table")),
     (f"application/json,{TABLE}", OBJECT),
     ("application/json;as=Table;v=v2;g=meta.k8s.io,application/json", OBJECT),
     ("application/json;as=Chart;v=v1;g=meta.k8s.io,application/json", OBJECT),
     ("application/json;v=v1;g=meta.k8s.io,application/yaml", YAML),
     (
         "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io",
-        Form("PartialObjectMetadataList"),
+        ResponseFormat("PartialObjectMetadataList"),
     ),
     (
         "application/json;as=PartialObjectMetadata;v=v1beta1;g=meta.k8s.io",
-        Form("PartialObjectMetadata", BETA),
+        ResponseFormat("PartialObjectMetadata", BETA),
     ),
-    ("application/vnd.kubernetes.protobuf,application/json", Form(bare=True)),
+    ("application/vnd.kubernetes.protobuf,application/json", ResponseFormat(bare=True)),
     ("application/json,application/vnd.kubernetes.protobuf", OBJECT),
-    (f"application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io,{TABLE}", Form("Table")),
+    (
+        f"application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io,{TABLE}",
+        ResponseFormat("Table"),
+    ),
     ("application/yaml", YAML),
-    ("application/yaml;as=Table;v=v1;g=meta.k8s.io", Form("Table", yaml=True)),
+    ("application/yaml;as=Table;v=v1;g=meta.k8s.io", ResponseFormat("Table", yaml=True)),
     ("text/html, application/json;q=0.5, application/yaml;q=0.9", YAML),
     ("application/json;q=0, application/yaml;q=0.1", YAML),
     ("application/json;stream=watch", OBJECT),
     ("application/json;q=nonsense", None),
     ("application/json;as=Table;v=v2;g=meta.k8s.io", None),
     ("text/html", None),
-    ("application/vnd.kubernetes.protobuf", Form(protobuf=True)),
+    ("application/vnd.kubernetes.protobuf", ResponseFormat(protobuf=True)),
     ("application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io", None),
 ]
 
 
 @pytest.mark.parametrize(("accept", "form"), FORMS)
-def test_accept(accept: str, form: Form | None) -> None:
+def test_accept(accept: str, form: ResponseFormat | None) -> None:
     if form is None:
         with pytest.raises(NotAcceptableError):
             negotiate(accept)
@@ -58,10 +61,10 @@ def test_accept(accept: str, form: Form | None) -> None:
 
 
 def test_patch_types() -> None:
-    assert patch_type("application/merge-patch+json; charset=utf-8") is PatchType.MERGE
+    assert parse_patch_type("application/merge-patch+json; charset=utf-8") is PatchType.MERGE
     for unknown in ("", "application/json", "text/plain"):
         with pytest.raises(UnsupportedMediaError, match="accepted media types include"):
-            patch_type(unknown)
+            parse_patch_type(unknown)
 
 
 def test_warnings_survive_go() -> None:
@@ -101,7 +104,7 @@ def test_warnings_are_no_more_than_clients_take(texts: list[str], count: int, lo
     ],
 )
 def test_bearer_tokens(header: str, token: str) -> None:
-    assert bearer(header) == token
+    assert parse_bearer_token(header) == token
 
 
 TOKEN = "base64url.bearer.authorization.k8s.io."
@@ -122,4 +125,4 @@ TOKEN = "base64url.bearer.authorization.k8s.io."
     ],
 )
 def test_bearer_tokens_of_browsers(protocols: str, token: str) -> None:
-    assert websocket_bearer(protocols) == token
+    assert websocket_bearer_token(protocols) == token

@@ -6,41 +6,45 @@ from hypothesis import strategies as st
 
 from support.apiserver.documents import CATALOGUE
 from support.apiserver.rest_world import World, answer, content, in_world
-from wherry.apiserver.rest.info import parse, request_info, request_of, split
-from wherry.apiserver.verbs import Attributes
-from wherry.http.message import Query
+from wherry.apiserver.rest.info import build_api_request, parse_route, request_info, split_path
+from wherry.apiserver.verbs import RequestAttributes
+from wherry.http.message import QueryParameters
 
 ABOUT = [
-    ("GET", "/", Attributes("get", path="/")),
-    ("HEAD", "/version", Attributes("get", path="/version")),
-    ("PUT", "/apis/", Attributes("put", path="/apis")),
-    ("DELETE", "/api/v1", Attributes("delete", path="/api/v1")),
-    ("POST", "/apis/apps/v1", Attributes("post", path="/apis/apps/v1")),
-    ("OPTIONS", "/healthz/ping", Attributes("options", path="/healthz/ping")),
-    ("GET", "/api/v1/none", Attributes("list", version="v1", resource="none")),
-    ("GET", "/api/v1/none/a", Attributes("get", version="v1", resource="none", name="a")),
-    ("OPTIONS", "/apis/g/v/none", Attributes("", "g", "v", "none")),
-    ("PUT", "/apis/g/v/none", Attributes("update", "g", "v", "none")),
-    ("GET", "/apis/g/v/watch", Attributes("list", "g", "v", "watch")),
-    ("GET", "/apis/g/v/watch/none", Attributes("watch", "g", "v", "none")),
-    ("DELETE", "/apis/g/v/none", Attributes("deletecollection", "g", "v", "none")),
+    ("GET", "/", RequestAttributes("get", path="/")),
+    ("HEAD", "/version", RequestAttributes("get", path="/version")),
+    ("PUT", "/apis/", RequestAttributes("put", path="/apis")),
+    ("DELETE", "/api/v1", RequestAttributes("delete", path="/api/v1")),
+    ("POST", "/apis/apps/v1", RequestAttributes("post", path="/apis/apps/v1")),
+    ("OPTIONS", "/healthz/ping", RequestAttributes("options", path="/healthz/ping")),
+    ("GET", "/api/v1/none", RequestAttributes("list", version="v1", resource="none")),
+    ("GET", "/api/v1/none/a", RequestAttributes("get", version="v1", resource="none", name="a")),
+    ("OPTIONS", "/apis/g/v/none", RequestAttributes("", "g", "v", "none")),
+    ("PUT", "/apis/g/v/none", RequestAttributes("update", "g", "v", "none")),
+    ("GET", "/apis/g/v/watch", RequestAttributes("list", "g", "v", "watch")),
+    ("GET", "/apis/g/v/watch/none", RequestAttributes("watch", "g", "v", "none")),
+    ("DELETE", "/apis/g/v/none", RequestAttributes("deletecollection", "g", "v", "none")),
     (
         "POST",
         "/apis/g/v/namespaces/a/none/b/c/d",
-        Attributes("create", "g", "v", "none", "c", "a", "b"),
+        RequestAttributes("create", "g", "v", "none", "c", "a", "b"),
     ),
     (
         "GET",
         "/api/v1/namespaces/a",
-        Attributes("get", version="v1", resource="namespaces", namespace="a", name="a"),
+        RequestAttributes("get", version="v1", resource="namespaces", namespace="a", name="a"),
     ),
-    ("POST", "/api/v1/namespaces", Attributes("create", version="v1", resource="namespaces")),
+    (
+        "POST",
+        "/api/v1/namespaces",
+        RequestAttributes("create", version="v1", resource="namespaces"),
+    ),
 ]
 
 
 @pytest.mark.parametrize(("method", "path", "about"), ABOUT)
-def test_what_a_request_is_about(method: str, path: str, about: Attributes) -> None:
-    assert request_info(method, split(path), Query("")) == about
+def test_what_a_request_is_about(method: str, path: str, about: RequestAttributes) -> None:
+    assert request_info(method, split_path(path), QueryParameters("")) == about
 
 
 SERVED = [
@@ -60,10 +64,10 @@ SERVED = [
 
 @pytest.mark.parametrize(("method", "path", "query"), SERVED)
 def test_it_is_the_same_where_something_is_served(method: str, path: str, query: str) -> None:
-    route = parse(split(path), CATALOGUE)
+    route = parse_route(split_path(path), CATALOGUE)
     assert route is not None
-    action = request_of(method, route, Query(query))
-    assert request_info(method, split(path), Query(query)) == action.attributes
+    action = build_api_request(method, route, QueryParameters(query))
+    assert request_info(method, split_path(path), QueryParameters(query)) == action.attributes
 
 
 @given(
@@ -72,9 +76,9 @@ def test_it_is_the_same_where_something_is_served(method: str, path: str, query:
 )
 def test_any_path_is_about_itself_or_a_resource(method: str, parts: list[str]) -> None:
     path = "/" + "/".join(parts).strip("/")
-    about = request_info(method, split(path), Query(""))
+    about = request_info(method, split_path(path), QueryParameters(""))
     if about.path:
-        assert about == Attributes(method.lower(), path=path)
+        assert about == RequestAttributes(method.lower(), path=path)
     else:
         assert path.startswith(("/api/", "/apis/"))
         assert about.verb in ("get", "list", "watch", "update", "")

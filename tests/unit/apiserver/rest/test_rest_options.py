@@ -7,30 +7,30 @@ import pytest
 from wherry.api.errors import BadRequestError, InvalidError
 from wherry.api.kinds import POD
 from wherry.apiserver.registry.read import parse_revision
-from wherry.apiserver.rest.accept import OBJECT, Form
+from wherry.apiserver.rest.accept import OBJECT, ResponseFormat
 from wherry.apiserver.rest.query import (
     add_write_options,
-    delete_options,
-    include_object,
-    list_options,
-    watch_options,
+    parse_delete_options,
+    parse_include_object,
+    parse_list_options,
+    parse_watch_options,
 )
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.client.api import PatchType
-from wherry.http.message import Query
+from wherry.http.message import QueryParameters
 from wherry.kinds.catalogue import BUILT_IN
 
 
 def test_list_options() -> None:
-    options = list_options(
-        Query("labelSelector=a%3Db&fieldSelector=x&limit=5&continue=c&resourceVersion=7")
+    options = parse_list_options(
+        QueryParameters("labelSelector=a%3Db&fieldSelector=x&limit=5&continue=c&resourceVersion=7")
     )
     assert (options.labels, options.fields, options.limit) == ("a=b", "x", 5)
     assert (options.continue_token, options.revision) == ("c", "7")
     with pytest.raises(BadRequestError, match="strconv"):
-        list_options(Query("limit=many"))
+        parse_list_options(QueryParameters("limit=many"))
     with pytest.raises(BadRequestError, match="out of range"):
-        list_options(Query(f"limit={2**64}"))
+        parse_list_options(QueryParameters(f"limit={2**64}"))
 
 
 def refused(ask: Callable[[], object]) -> list[str]:
@@ -65,15 +65,18 @@ NO_LIST = "sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list
     ],
 )
 def test_options_of_a_list_that_contradict_each_other(query: str, wrong: list[str]) -> None:
-    assert refused(lambda: list_options(Query(query))) == wrong
+    assert refused(lambda: parse_list_options(QueryParameters(query))) == wrong
 
 
 def test_rows_carry_what_there_is() -> None:
-    assert include_object(Query("includeObject=Object"), Form("Table")) == "Object"
-    assert include_object(Query(""), Form("Table")) == ""
-    include_object(Query("includeObject=Foo"), OBJECT)
+    assert (
+        parse_include_object(QueryParameters("includeObject=Object"), ResponseFormat("Table"))
+        == "Object"
+    )
+    assert parse_include_object(QueryParameters(""), ResponseFormat("Table")) == ""
+    parse_include_object(QueryParameters("includeObject=Foo"), OBJECT)
     with pytest.raises(BadRequestError) as caught:
-        include_object(Query("includeObject=Foo"), Form("Table"))
+        parse_include_object(QueryParameters("includeObject=Foo"), ResponseFormat("Table"))
     assert str(caught.value) == (
         'Unable to convert to Table as requested: includeObject: Invalid value: "Foo": '
         "must be 'Metadata', 'Object', 'None', or empty"
@@ -83,9 +86,9 @@ def test_rows_carry_what_there_is() -> None:
 @pytest.mark.parametrize("number", ["many", "1_0", " 1", "1.0", "0x1"])
 def test_numbers_are_those_of_go(number: str) -> None:
     with pytest.raises(BadRequestError) as caught:
-        list_options(Query(f"limit={number}"))
+        parse_list_options(QueryParameters(f"limit={number}"))
     assert str(caught.value) == f'strconv.ParseInt: parsing "{number}": invalid syntax'
-    assert list_options(Query("limit=%2B5")).limit == 5
+    assert parse_list_options(QueryParameters("limit=%2B5")).limit == 5
 
 
 @pytest.mark.parametrize("digits", [str(2**63), "9" * 5000])
@@ -97,13 +100,13 @@ def test_a_revision_that_no_store_reaches_is_refused(digits: str) -> None:
 
 def test_a_watch_from_no_revision_is_refused_before_it_begins() -> None:
     with pytest.raises(BadRequestError, match='parsing "abc": invalid syntax'):
-        watch_options(Query("resourceVersion=abc"))
+        parse_watch_options(QueryParameters("resourceVersion=abc"))
 
 
 def test_a_watch_without_a_timeout_has_none() -> None:
-    assert watch_options(Query("")).timeout_s is None
-    assert watch_options(Query("timeoutSeconds=0")).timeout_s is None
-    assert watch_options(Query("timeoutSeconds=9")).timeout_s == 9.0
+    assert parse_watch_options(QueryParameters("")).timeout_s is None
+    assert parse_watch_options(QueryParameters("timeoutSeconds=0")).timeout_s is None
+    assert parse_watch_options(QueryParameters("timeoutSeconds=9")).timeout_s == 9.0
 
 
 NEEDS_MATCH = "resourceVersionMatch: Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
@@ -122,11 +125,13 @@ ONLY = 'resourceVersionMatch: Unsupported value: "Exact": supported values: "Not
     ],
 )
 def test_send_initial_events_is_never_ignored(query: str, wrong: list[str]) -> None:
-    assert refused(lambda: watch_options(Query(query))) == wrong
+    assert refused(lambda: parse_watch_options(QueryParameters(query))) == wrong
 
 
 def test_send_initial_events() -> None:
-    options = watch_options(Query("sendInitialEvents=true&resourceVersionMatch=NotOlderThan"))
+    options = parse_watch_options(
+        QueryParameters("sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
+    )
     assert options.send_initial_events
 
 
@@ -135,7 +140,7 @@ KIND = "CreateOptions"
 
 def with_options(query: str, kind: str = KIND, patch: PatchType | None = None) -> ApiRequest:
     request = ApiRequest(kind.removesuffix("Options").lower(), BUILT_IN[POD])
-    add_write_options(request, Query(query), "kubectl/v1.33", patch=patch)
+    add_write_options(request, QueryParameters(query), "kubectl/v1.33", patch=patch)
     return request
 
 
@@ -190,7 +195,7 @@ DELETES = [
 def test_delete_options(
     query: str, body: dict[str, object], options: DeleteOptions, dry_run: bool
 ) -> None:
-    assert delete_options(Query(query), body) == (options, dry_run)
+    assert parse_delete_options(QueryParameters(query), body) == (options, dry_run)
 
 
 @pytest.mark.parametrize(
@@ -207,16 +212,16 @@ def test_delete_options(
 )
 def test_delete_options_that_cannot_be_meant(body: dict[str, object]) -> None:
     with pytest.raises((BadRequestError, InvalidError)):
-        delete_options(Query(""), body)
+        parse_delete_options(QueryParameters(""), body)
 
 
 def test_all_that_is_wrong_with_a_deletion_is_told() -> None:
     both = {"propagationPolicy": "Orphan", "orphanDependents": True, "dryRun": ["Some"]}
-    assert refused(lambda: delete_options(Query(""), both)) == [
+    assert refused(lambda: parse_delete_options(QueryParameters(""), both)) == [
         'propagationPolicy: Invalid value: "Orphan": orphanDependents and deletionPropagation cannot be both set',
         'dryRun: Unsupported value: ["Some"]: supported values: "All"',
     ]
-    assert refused(lambda: delete_options(Query("propagationPolicy=Up"), {})) == [
+    assert refused(lambda: parse_delete_options(QueryParameters("propagationPolicy=Up"), {})) == [
         'propagationPolicy: Unsupported value: "Up": supported values: '
         '"Foreground", "Background", "Orphan", "nil"'
     ]

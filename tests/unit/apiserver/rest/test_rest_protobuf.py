@@ -7,11 +7,11 @@ from support.apiserver.verbs_stub import event
 from wherry.api import kinds
 from wherry.api.errors import NotAcceptableError
 from wherry.api.kinds import Kind
-from wherry.apiserver.bodies.protobuf import MAGIC, _fields, decode, get_tables
-from wherry.apiserver.rest.accept import PROTOBUF, Form
-from wherry.apiserver.rest.protobuf import check
+from wherry.apiserver.bodies.protobuf import MAGIC, _iter_wire_fields, decode, get_tables
+from wherry.apiserver.rest.accept import PROTOBUF, ResponseFormat
+from wherry.apiserver.rest.protobuf import check_protobuf_supported
 from wherry.client.api import EventType
-from wherry.http.message import Stream
+from wherry.http.message import StreamingResponse
 
 MAPS = "/api/v1/namespaces/a/configmaps"
 META = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -20,8 +20,8 @@ AS_LIST = ";as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 def unwrapped(body):
     """Return the kind in an envelope, and the message."""
-    envelope = dict(_fields(bytes(body).removeprefix(MAGIC)))
-    return dict(_fields(envelope[1]))[2].decode(), envelope[2]
+    envelope = dict(_iter_wire_fields(bytes(body).removeprefix(MAGIC)))
+    return dict(_iter_wire_fields(envelope[1]))[2].decode(), envelope[2]
 
 
 def test_objects_lists_and_refusals_are_protobuf_if_nothing_else_is_accepted():
@@ -34,12 +34,12 @@ def test_objects_lists_and_refusals_are_protobuf_if_nothing_else_is_accepted():
         ):
             kind, message = unwrapped((await world.get(MAPS, accept=accept)).body)
             assert kind == f"{name}List"
-            item = dict(_fields(dict(_fields(message))[2]))
-            assert get_tables().message(f"{META}ObjectMeta", item[1]) == MAP["metadata"]
+            item = dict(_iter_wire_fields(dict(_iter_wire_fields(message))[2]))
+            assert get_tables().decode_message(f"{META}ObjectMeta", item[1]) == MAP["metadata"]
         missing = await world.get(f"{MAPS}/other", accept=PROTOBUF)
         kind, message = unwrapped(missing.body)
         assert (missing.status, kind) == (404, "Status")
-        assert get_tables().message(f"{META}Status", message)["reason"] == "NotFound"
+        assert get_tables().decode_message(f"{META}Status", message)["reason"] == "NotFound"
 
     in_world(story)
 
@@ -49,13 +49,13 @@ def test_each_event_of_a_watch_follows_its_length():
         world.verbs.events.put_nowait([event(EventType.ADDED, name, 6) for name in "ab"])
         world.verbs.events.put_nowait(None)
         reply = await world.ask("GET", f"{MAPS}?watch=1", accept=PROTOBUF)
-        assert isinstance(reply, Stream)
+        assert isinstance(reply, StreamingResponse)
         assert reply.content_type == f"{PROTOBUF};stream=watch"
         left, seen = b"".join([piece async for piece in reply.chunks]), []
         while left:
             end = 4 + int.from_bytes(left[:4], "big")
-            told, left = dict(_fields(left[4:end])), left[end:]
-            seen.append((told[1], decode(dict(_fields(told[2]))[1])["metadata"]["name"]))
+            told, left = dict(_iter_wire_fields(left[4:end])), left[end:]
+            seen.append((told[1], decode(dict(_iter_wire_fields(told[2]))[1])["metadata"]["name"]))
         assert seen == [(b"ADDED", "a"), (b"ADDED", "b")]
 
     in_world(story)
@@ -63,10 +63,10 @@ def test_each_event_of_a_watch_follows_its_length():
 
 def test_only_the_metadata_of_a_custom_object_can_be_protobuf():
     widget = Kind("example.com", "v1", "Widget", "widgets")
-    check(kinds.POD, Form(protobuf=True))
-    check(widget, Form("PartialObjectMetadata", protobuf=True))
+    check_protobuf_supported(kinds.POD, ResponseFormat(protobuf=True))
+    check_protobuf_supported(widget, ResponseFormat("PartialObjectMetadata", protobuf=True))
     with pytest.raises(NotAcceptableError):
-        check(widget, Form(protobuf=True))
+        check_protobuf_supported(widget, ResponseFormat(protobuf=True))
 
 
 @pytest.mark.parametrize("form", ["", AS_LIST])

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from support.apiserver.documents import CATALOGUE
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, MethodNotAllowedError
-from wherry.apiserver.rest.info import is_long_running, parse, request_of, split
+from wherry.apiserver.rest.info import build_api_request, is_long_running, parse_route, split_path
 from wherry.apiserver.rest.query import check_selectors
-from wherry.http.message import Peer, Query, Request
+from wherry.http.message import QueryParameters, RemoteClient, Request
 
 PATHS = [
     ("/api/v1/pods", ("pods", "", "", "")),
@@ -55,7 +55,7 @@ PATHS = [
 
 @pytest.mark.parametrize(("path", "expected"), PATHS)
 def test_paths(path: str, expected: tuple[str, ...] | None) -> None:
-    route = parse(split(path), CATALOGUE)
+    route = parse_route(split_path(path), CATALOGUE)
     found = route and (route.resource.kind.plural, route.namespace, route.name, route.subresource)
     assert found == expected
 
@@ -73,14 +73,14 @@ def test_paths(path: str, expected: tuple[str, ...] | None) -> None:
 def test_names_that_would_be_other_paths(path: str, words: str) -> None:
     """The last one is another kind's key in the store."""
     with pytest.raises(BadRequestError, match=re.escape(words)):
-        parse(split(path), CATALOGUE)
+        parse_route(split_path(path), CATALOGUE)
 
 
 def test_the_deprecated_watch_prefix() -> None:
-    route = parse(split("/api/v1/watch/namespaces/a/pods/p"), CATALOGUE)
+    route = parse_route(split_path("/api/v1/watch/namespaces/a/pods/p"), CATALOGUE)
     assert route is not None
     assert (route.watch, route.namespace, route.name) == (True, "a", "p")
-    assert request_of("GET", route, Query("")).verb == "watch"
+    assert build_api_request("GET", route, QueryParameters("")).verb == "watch"
 
 
 NAMES = st.sampled_from(["a", "a%2Fb", "..", "%2E", ""]) | st.text("a./%2Ff", max_size=6)
@@ -93,7 +93,7 @@ NAMED = st.sampled_from(
 def test_any_path_is_a_route_or_none_or_refused(text: str) -> None:
     for path in (text, f"/api/v1/{text}"):
         with suppress(BadRequestError):
-            route = parse(split(path), CATALOGUE)
+            route = parse_route(split_path(path), CATALOGUE)
             named = (route.namespace, route.name) if route else ()
             assert not [name for name in named if "/" in name or name in (".", "..")]
 
@@ -134,17 +134,17 @@ ACTIONS = [
 
 @pytest.mark.parametrize(("method", "path", "query", "verb"), ACTIONS)
 def test_actions(method: str, path: str, query: str, verb: str | None) -> None:
-    route = parse(split(path), CATALOGUE)
+    route = parse_route(split_path(path), CATALOGUE)
     assert route is not None
     if verb is None:
         with pytest.raises(MethodNotAllowedError):
-            request_of(method, route, Query(query))
+            build_api_request(method, route, QueryParameters(query))
     else:
-        assert request_of(method, route, Query(query)).verb == verb
+        assert build_api_request(method, route, QueryParameters(query)).verb == verb
 
 
 def test_selectors_are_checked_before_a_watch_begins() -> None:
-    pods = CATALOGUE.of(kinds.POD)
+    pods = CATALOGUE.resource_for(kinds.POD)
     check_selectors(pods, "a=b", "spec.nodeName=n,metadata.name!=x")
     for labels, fields in (("a===b", ""), ("", "spec.nosuch=1"), ("", "metadata.name")):
         with pytest.raises(BadRequestError):
@@ -177,4 +177,4 @@ def test_selectors_are_checked_before_a_watch_begins() -> None:
     ],
 )
 def test_requests_that_last_as_long_as_their_client_likes(target: str, expected: bool) -> None:
-    assert is_long_running(Request("GET", target, {}, [], b"", Peer())) is expected
+    assert is_long_running(Request("GET", target, {}, [], b"", RemoteClient())) is expected

@@ -7,8 +7,8 @@ import pytest
 
 from support.virtual_loop import run
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.rest.websocket import WebSocket
-from wherry.http.message import Peer, Request, Stream, Upgrade
+from wherry.apiserver.rest.websocket import WebSocketStream
+from wherry.http.message import RemoteClient, Request, StreamingResponse, Upgrade
 
 
 def request(
@@ -16,7 +16,7 @@ def request(
 ) -> Request:
     given = {"protocol": protocol, "key": key, "version": version}
     headers = {f"sec-websocket-{name}": value for name, value in given.items()}
-    return Request("GET", "/", headers, [], b"", Peer(), upgrade=True)
+    return Request("GET", "/", headers, [], b"", RemoteClient(), upgrade=True)
 
 
 class SilentClient:
@@ -44,7 +44,9 @@ def test_a_log_is_an_empty_message_its_bytes_and_a_close(offered: str, frames: b
         yield b"hi\n"
 
     async def story() -> None:
-        reply = WebSocket(request(offered), watch=False).carry(Stream(log()))
+        reply = WebSocketStream(request(offered), watch=False).upgrade_reply(
+            StreamingResponse(log())
+        )
         assert isinstance(reply, Upgrade)
         await reply.run(client)
 
@@ -58,4 +60,4 @@ def test_a_log_is_an_empty_message_its_bytes_and_a_close(offered: str, frames: b
 @pytest.mark.parametrize("asked", [request("other"), request(key=""), request(version="8")])
 def test_handshakes_that_are_refused(asked: Request) -> None:
     with pytest.raises(BadRequestError):
-        WebSocket(asked, watch=False)
+        WebSocketStream(asked, watch=False)

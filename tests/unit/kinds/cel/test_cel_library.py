@@ -3,7 +3,7 @@
 import pytest
 
 from wherry.kinds.cel.admission import ANYTHING, MUTATIONS, Compiler
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, ExpressionError
 from wherry.kinds.cel.program import Activation
 from wherry.kinds.cel.values import encode_json
@@ -14,7 +14,7 @@ APPLY, PATCH = (purpose for _, purpose in MUTATIONS.values())
 def run(text, obj=None, purpose=ANYTHING, budget=None, **variables):
     spec = {"variables": [{"name": k, "expression": v} for k, v in variables.items()]}
     program = Compiler(spec).compile(text, purpose)
-    return program.evaluate(Activation({"object": encode_json(obj)}), budget or Budget())
+    return program.evaluate(Activation({"object": encode_json(obj)}), budget or CostBudget())
 
 
 EXAMPLES = {
@@ -185,7 +185,7 @@ def test_what_only_looks_mixed(text, value):
 def test_the_last_variable_of_a_name_counts():
     compiler = Compiler({"variables": [{"name": "a", "expression": each} for each in "12"]})
     assert not compiler.errors
-    assert compiler.compile("variables.a", ANYTHING).evaluate(Activation({}), Budget()) == 2
+    assert compiler.compile("variables.a", ANYTHING).evaluate(Activation({}), CostBudget()) == 2
 
 
 def test_a_long_message_compiles():
@@ -227,7 +227,7 @@ def test_an_expensive_evaluation_is_stopped(text):
 
 
 def test_evaluations_share_a_budget():
-    budget, items = Budget(1000), list(range(500))
+    budget, items = CostBudget(1000), list(range(500))
     assert run("object.all(a, a >= 0)", items, budget=budget)
     with pytest.raises(BudgetError):
         run("true", budget=budget)

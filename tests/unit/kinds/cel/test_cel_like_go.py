@@ -8,11 +8,11 @@ import pytest
 from wherry.api import kinds
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import ANYTHING, Compiler
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.program import Activation
 from wherry.kinds.cel.validations import Validator, check_in_steps
-from wherry.kinds.rules.ratchet import ratcheted
+from wherry.kinds.rules.ratchet import drop_ratcheted_errors
 
 OBJECT = {"l": [1, 2], "a": "me", "b": "me", "n": None, "m": {"k": 1}, "long": list(range(120))}
 VARIABLES = {
@@ -26,7 +26,7 @@ VARIABLES = {
 def run(text):
     spec = {"variables": [{"name": k, "expression": v} for k, v in VARIABLES.items()]}
     activation = Activation({"object": OBJECT, "oldObject": None, "namespaceObject": None})
-    return Compiler(spec).compile(text, ANYTHING).evaluate(activation, Budget())
+    return Compiler(spec).compile(text, ANYTHING).evaluate(activation, CostBudget())
 
 
 @pytest.mark.parametrize("loop", ["object.l.exists(x, x == 1)", "!object.l.all(i, x, x == 2)"])
@@ -185,7 +185,7 @@ def test_a_bad_constant_is_refused_in_a_new_expression_and_stays_in_a_stored_one
     strategy.default(policy)
     causes = strategy.validate(policy)
     assert [cause.field for cause in causes] == ["spec.validations[0].expression"]
-    assert ratcheted(causes, lambda: strategy.validate(policy)) == []
+    assert drop_ratcheted_errors(causes, lambda: strategy.validate(policy)) == []
 
     schema = {"type": "object", "x-kubernetes-validations": [{"rule": text}]}
     assert any(check_in_steps("", schema))

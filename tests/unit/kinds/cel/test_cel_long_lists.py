@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from wherry.kinds.cel.admission import ANYTHING, Compiler
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import CostError, ExpressionError
 from wherry.kinds.cel.program import Activation
 from wherry.kinds.cel.values import encode
@@ -29,7 +29,7 @@ VALUES = {
 
 def run(text, count):
     obj = {"l": list(range(count)), "m": {str(n): n for n in range(count)}}
-    return Compiler({}).compile(text, ANYTHING).evaluate(Activation({"object": obj}), Budget())
+    return Compiler({}).compile(text, ANYTHING).evaluate(Activation({"object": obj}), CostBudget())
 
 
 @pytest.mark.parametrize("count", [512, 513, 640, 4500])
@@ -53,7 +53,7 @@ def test_the_keys_of_a_large_map_do_not_depend_on_its_values(value):
     keys = [f"ü%{n}" for n in range(600)]
     program = Compiler({}).compile("object.map(k, k)", ANYTHING)
     activation = Activation({"object": encode(dict.fromkeys(keys, value))})
-    assert sorted(program.evaluate(activation, Budget())) == sorted(keys)
+    assert sorted(program.evaluate(activation, CostBudget())) == sorted(keys)
 
 
 def test_a_large_map_in_an_inner_loop_pays_for_its_values():
@@ -61,7 +61,7 @@ def test_a_large_map_in_an_inner_loop_pays_for_its_values():
 
     def evaluated(value):
         obj = {"l": list(range(100)), "m": {str(n): value for n in range(200)}}
-        return program.evaluate(Activation({"object": obj}), Budget())
+        return program.evaluate(Activation({"object": obj}), CostBudget())
 
     assert evaluated(encode(b"\xff"))
     with pytest.raises(CostError):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.kinds.cel.validations import Validator, check
+from wherry.kinds.cel.validations import Validator, check_validation_rules
 
 INT, TEXT = {"type": "integer"}, {"type": "string"}
 
@@ -30,7 +30,7 @@ def ruled(schema, rule, **more):
 
 def broken(spec, value, old=None):
     schema = obj(spec=spec)
-    assert check("", schema) == []
+    assert check_validation_rules("", schema) == []
     causes = Validator(schema)({"spec": value}, None if old is None else {"spec": old})
     return [f"{cause.field}: {cause.message}" for cause in causes]
 
@@ -177,12 +177,12 @@ def test_no_rule_runs_after_one_that_was_too_expensive():
     ],
 )  # fmt: skip
 def test_rules_that_a_definition_may_not_have(schema, field, message):
-    cause = check("s", obj(spec=schema))[0]
+    cause = check_validation_rules("s", obj(spec=schema))[0]
     assert cause.field.endswith(f".x-kubernetes-validations[0].{field}")
     assert message in cause.message
 
 
 def test_the_costs_of_all_rules_add_up():
     each = ruled(array(INT), "self.all(n, n > 0)")
-    assert check("s", obj(a=each)) == []
-    assert check("s", obj(**{f"a{n}": each for n in range(20)}))[-1].field == "s"
+    assert check_validation_rules("s", obj(a=each)) == []
+    assert check_validation_rules("s", obj(**{f"a{n}": each for n in range(20)}))[-1].field == "s"

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from importlib.resources import files
 from typing import Final
 
-from wherry.addons.ingress.haproxy.render import Setup, render
-from wherry.addons.ingress.haproxy.text import digest
+from wherry.addons.ingress.haproxy.render import HaproxySettings, render
+from wherry.addons.ingress.haproxy.text import short_hash
 from wherry.addons.ingress.table import Table
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
@@ -23,27 +23,27 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
 @dataclass(frozen=True, slots=True)
-class Archive:
+class ConfigArchive:
     """HAProxy's configuration files as a gzipped tar; `run.sh` logs `version` once it is live."""
 
     data: bytes
     version: str
 
 
-def pack(table: Table, setup: Setup) -> Archive:
+def pack_config_archive(table: Table, setup: HaproxySettings) -> ConfigArchive:
     """Render a routing table as HAProxy's files, and pack them into a versioned tar archive."""
     rendered = {"actions.lua": _ACTIONS} | render(table, setup)
-    version = digest("".join(rendered.values()))[:12]
+    version = short_hash("".join(rendered.values()))[:12]
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w", format=tarfile.USTAR_FORMAT) as tar:
         for name, text in (rendered | {"version": version}).items():
             info, data = tarfile.TarInfo(name), text.encode()
             info.size, info.mode = len(data), 0o600
             tar.addfile(info, io.BytesIO(data))
-    return Archive(zlib.compress(output.getvalue(), wbits=_GZIP), version)
+    return ConfigArchive(zlib.compress(output.getvalue(), wbits=_GZIP), version)
 
 
-def default_certificate(now_s: float) -> str:
+def generate_default_certificate(now_s: float) -> str:
     """Generate the PEM certificate and key for TLS hosts without one; no client trusts it."""
     subject = Subject("Wherry default certificate", hosts=("ingress.invalid",), server=True)
     pair = issue(create_ca("wherry-ingress", now_s=now_s), subject, now_s=now_s)

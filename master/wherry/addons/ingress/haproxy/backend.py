@@ -6,17 +6,23 @@ from typing import Final
 
 from wherry.addons.ingress import outside
 from wherry.addons.ingress.haproxy import session
-from wherry.addons.ingress.haproxy.text import digest, literal, regex, template, word
+from wherry.addons.ingress.haproxy.text import (
+    bounded_regex,
+    escape_argument,
+    escape_log_format,
+    short_hash,
+    translate_nginx_template,
+)
 from wherry.addons.ingress.table import (
     ACME_PATH,
-    Action,
     BasicAuth,
     Cors,
     Endpoint,
     ForwardAuth,
     HeaderChange,
     Redirect,
-    Rewrite,
+    RoutingAction,
+    UrlRewrite,
 )
 
 AUTH_BACKEND: Final = "x-wherry-auth"
@@ -29,7 +35,9 @@ _LONGEST_CREDENTIALS: Final = 512
 """The longest Authorization header that is checked: hashing takes longer with the password's
 length."""
 _MAX_COOKIES: Final = 4
-_ACME_TOKEN: Final = f"acl acme path -m reg -- {regex(f'^{re.escape(ACME_PATH)}/[A-Za-z0-9_-]+$')}"
+_ACME_TOKEN: Final = (
+    f"acl acme path -m reg -- {bounded_regex(f'^{re.escape(ACME_PATH)}/[A-Za-z0-9_-]+$')}"
+)
 """The ACL for ACME challenges. It matches only a token: a backend may read `..;/admin` as
 another path."""
 _NEEDS_LUA: Final = re.compile(r"\$apr1\$|\{SHA\}")
@@ -42,62 +50,62 @@ _ESCAPED_AGAIN: Final = (
 )
 
 
-def backend(name: str, owner: str, action: Action) -> Iterator[str]:
+def render_backend(name: str, owner: str, action: RoutingAction) -> Iterator[str]:
     """Yield the lines of HAProxy's `backend` section for a routing `action`.
 
     `owner` identifies the Ingress or HTTPRoute that the action comes from.
     """
     yield f"backend {name}"
-    steps = [session.read(action.session)] if action.session else []
-    steps += [_guards(owner, action), _changes(action)]
-    steps += [] if action.status or action.redirect else [servers(action)]
+    steps = [session.save_token_lines(action.session)] if action.session else []
+    steps += [_access_control_lines(owner, action), _filter_lines(action)]
+    steps += [] if action.status or action.redirect else [render_servers(action)]
     yield from (f"  {line}" for lines in steps for line in lines)
 
 
-def userlist(auth: BasicAuth) -> Iterator[str]:
+def render_userlist(auth: BasicAuth) -> Iterator[str]:
     """Yield HAProxy's `userlist` section for basic auth, without hashes that need Lua."""
-    yield f"userlist {digest(repr(auth.users))}"
+    yield f"userlist {short_hash(repr(auth.users))}"
     for user, hashed in auth.users:
         if not _NEEDS_LUA.match(hashed):
-            yield f"  user {word(user)} password {word(hashed)}"
+            yield f"  user {escape_argument(user)} password {escape_argument(hashed)}"
 
 
-def auth_name(owner: str, forward: ForwardAuth) -> str:
+def auth_backend_name(owner: str, forward: ForwardAuth) -> str:
     """Return an auth server's backend name, stable across reloads: old processes use it too."""
-    return digest(f"{owner} {forward.host}")
+    return short_hash(f"{owner} {forward.host}")
 
 
-def _guards(owner: str, action: Action) -> Iterator[str]:
+def _access_control_lines(owner: str, action: RoutingAction) -> Iterator[str]:
     if action.https_only:
         to = "https://%[var(txn.host)]%[pathq]"
         yield f"http-request redirect location {to} code 308 unless {{ var(txn.scheme) -m str https }}"
-    yield from (f"acl denied src {word(each)}" for each in action.deny)
-    yield from (f"acl allowed src {word(each)}" for each in action.allow)
+    yield from (f"acl denied src {escape_argument(each)}" for each in action.deny)
+    yield from (f"acl allowed src {escape_argument(each)}" for each in action.allow)
     if action.deny:
         yield "http-request deny if denied"
     either = action.satisfy_any and bool(action.allow) and bool(action.auth or action.forward)
     if action.allow and not either:
         yield "http-request deny unless allowed"
-    yield from _limits(action)
+    yield from _rate_limit_lines(action)
     if action.cors:
-        yield from _cors(action.cors)
+        yield from _cors_lines(action.cors)
     exempt = "allowed" if either else ""
     if action.acme and not either:  # otherwise the exemption would lift the address list too
         yield _ACME_TOKEN
         exempt = "acme"
     if action.auth:
-        yield from _basic_auth(action.auth, exempt)
+        yield from _basic_auth_lines(action.auth, exempt)
     if action.forward:
-        yield from _forward_auth(owner, action.forward, exempt)
+        yield from _forward_auth_lines(owner, action.forward, exempt)
     if action.thumbprint:
-        answer = f"%[path,field(4,/)].{literal(action.thumbprint)}"
+        answer = f"%[path,field(4,/)].{escape_log_format(action.thumbprint)}"
         yield _ACME_TOKEN
         yield f"http-request return status 200 content-type text/plain lf-string {answer} if acme"
     if action.status:
         yield f"http-request deny status {action.status}"
 
 
-def _limits(action: Action) -> Iterator[str]:
+def _rate_limit_lines(action: RoutingAction) -> Iterator[str]:
     counters = {
         "sc_http_req_rate": _BURST * action.requests_per_s,
         "sc_gpc0_rate": _BURST * action.requests_per_min,
@@ -115,48 +123,52 @@ def _limits(action: Action) -> Iterator[str]:
         yield f"http-request deny status 413 if {{ req.hdr_val(content-length) gt {most} }}"
 
 
-def _cors(cors: Cors) -> Iterator[str]:
+def _cors_lines(cors: Cors) -> Iterator[str]:
     origin, when = ("%[var(txn.origin)]", " if origin") if cors.origins else ("*", "")
     if cors.origins:
         yield "http-request set-var(txn.origin) req.fhdr(origin)"
-        yield f"acl origin var(txn.origin) -m reg -- {regex(cors.origins)}"
+        yield f"acl origin var(txn.origin) -m reg -- {bounded_regex(cors.origins)}"
         yield "http-after-response add-header vary Origin"
     yield f"http-after-response set-header access-control-allow-origin {origin}{when}"
-    yield from (f"http-after-response {_header(each)}{when}" for each in cors.headers)
+    yield from (f"http-after-response {_header_directive(each)}{when}" for each in cors.headers)
     yield "http-request return status 204 if METH_OPTIONS"
 
 
-def _basic_auth(auth: BasicAuth, exempt: str) -> Iterator[str]:
+def _basic_auth_lines(auth: BasicAuth, exempt: str) -> Iterator[str]:
     """Yield HAProxy's lines for basic authentication; requests that match `exempt` need none."""
     others = f" !{exempt}" if exempt else ""
-    ask = f"http-request auth realm {word(auth.realm)} if{others}"
+    ask = f"http-request auth realm {escape_argument(auth.realm)} if{others}"
     yield f"{ask} {{ req.fhdr(authorization) -m len gt {_LONGEST_CREDENTIALS} }}"
     by_lua = [(user, hashed) for user, hashed in auth.users if _NEEDS_LUA.match(hashed)]
     for user, hashed in by_lua:
-        when = f"{{ http_auth_user -m str -- {word(user)} }}"
-        yield f"http-request set-var-fmt(txn.hash) {literal(hashed)} if {when}"
+        when = f"{{ http_auth_user -m str -- {escape_argument(user)} }}"
+        yield f"http-request set-var-fmt(txn.hash) {escape_log_format(hashed)} if {when}"
     if by_lua:
         yield f"http-request lua.check_password if{others} {{ var(txn.hash) -m found }}"
-    yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({digest(repr(auth.users))}) }}"
+    yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({short_hash(repr(auth.users))}) }}"
 
 
-def _forward_auth(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str]:
+def _forward_auth_lines(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str]:
     others = f" !{exempt}" if exempt else ""
-    own = {"host": forward.host, "connection": "close", AUTH_BACKEND: auth_name(owner, forward)}
+    own = {
+        "host": forward.host,
+        "connection": "close",
+        AUTH_BACKEND: auth_backend_name(owner, forward),
+    }
     lines = [f"{name}: {value}\r\n" for name, value in (dict(forward.headers) | own).items()]
     head = f"{forward.method} {forward.path} HTTP/1.1\r\n{''.join(lines)}"
     wanted = [each.replace("_", "-") for each in forward.response_headers]
-    yield f"http-request set-var-fmt(txn.auth_head) {template(head)}"
-    yield f"http-request set-var-fmt(txn.auth_wanted) {literal(' '.join(['-', *wanted, '-']))}"
+    yield f"http-request set-var-fmt(txn.auth_head) {translate_nginx_template(head)}"
+    yield f"http-request set-var-fmt(txn.auth_wanted) {escape_log_format(' '.join(['-', *wanted, '-']))}"
     if others:  # as `actions.lua` does for the requests that it sees
         names = "|".join(re.escape(each).replace(r"\-", "[-_]") for each in wanted)
-        yield f"http-request del-header {word(f'^({names})$')} -m reg if {exempt}"
+        yield f"http-request del-header {escape_argument(f'^({names})$')} -m reg if {exempt}"
     yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
     for name in (f"txn.auth_cookie{n}" for n in range(1, _MAX_COOKIES + 1)):
         yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
     status, challenge = "var(txn.auth_status) -m int", "var(txn.auth_challenge)"
     if forward.signin:
-        yield f"http-request redirect location {template(forward.signin)} if {{ {status} 401 }}"
+        yield f"http-request redirect location {translate_nginx_template(forward.signin)} if {{ {status} 401 }}"
     else:
         yield (
             f"http-request return status 401 content-type text/plain string Unauthorized\\n"
@@ -166,23 +178,25 @@ def _forward_auth(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str
     yield f"http-request deny status 500 if{others} !{{ {status} 200:299 }}"
 
 
-def _changes(action: Action) -> Iterator[str]:
+def _filter_lines(action: RoutingAction) -> Iterator[str]:
     if action.rewrite:
-        yield from _rewrite(action.rewrite)
+        yield from _rewrite_lines(action.rewrite)
     if to := action.redirect:
-        yield f"http-request redirect location {_location(to)} code {to.code}"
+        yield f"http-request redirect location {_redirect_location(to)} code {to.code}"
     else:
-        yield from (f"http-request {_header(each)}" for each in action.request_headers)
-    yield from (f"http-after-response {_header(each)}" for each in action.response_headers)
+        yield from (f"http-request {_header_directive(each)}" for each in action.request_headers)
+    yield from (
+        f"http-after-response {_header_directive(each)}" for each in action.response_headers
+    )
 
 
-def _rewrite(rewrite: Rewrite) -> Iterator[str]:
+def _rewrite_lines(rewrite: UrlRewrite) -> Iterator[str]:
     """Yield the HAProxy lines that rewrite a request's path and query.
 
     The path is rewritten as the client escaped it if the pattern matches that, and else in decoded
     form.
     """
-    pattern = regex(rewrite.pattern)
+    pattern = bounded_regex(rewrite.pattern)
     yield f"acl rewritable path -m reg -- {pattern}"
     yield "acl decoded var(txn.decoded) -m found"
     decode = f'path,{_KEPT_ESCAPED},url_dec,regsub("/+",/,g)'
@@ -192,12 +206,12 @@ def _rewrite(rewrite: Rewrite) -> Iterator[str]:
     yield "http-request set-var(txn.query) query"
     if rewrite.query is not None:
         yield "http-request set-var(txn.before) path"
-        yield f"http-request replace-path {pattern} /{template(rewrite.query)}"
+        yield f"http-request replace-path {pattern} /{translate_nginx_template(rewrite.query)}"
         yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
         yield "http-request set-var(txn.added) path,bytes(1)"
         yield "http-request set-path %[var(txn.before)]"
     # The slash of its own keeps a target such as `\1` from being read as part of the host.
-    yield f"http-request replace-path {pattern} /{template(rewrite.target.removeprefix('/'))}"
+    yield f"http-request replace-path {pattern} /{translate_nginx_template(rewrite.target.removeprefix('/'))}"
     if not rewrite.target.startswith("/"):
         yield r"http-request replace-path ^/(/.*) \1"
     yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
@@ -210,16 +224,19 @@ def _rewrite(rewrite: Rewrite) -> Iterator[str]:
         yield "http-request set-pathq %[pathq]&%[var(txn.query)] if { var(txn.query) -m len gt 0 }"
 
 
-def _location(to: Redirect) -> str:
-    host, port = literal(to.host) or "%[var(txn.host)]", f":{to.port}" if to.port else ""
-    return template(to.location) or f"{literal(to.scheme)}://{host}{port}%[pathq]"
+def _redirect_location(to: Redirect) -> str:
+    host, port = escape_log_format(to.host) or "%[var(txn.host)]", f":{to.port}" if to.port else ""
+    return (
+        translate_nginx_template(to.location)
+        or f"{escape_log_format(to.scheme)}://{host}{port}%[pathq]"
+    )
 
 
-def _header(change: HeaderChange) -> str:
-    return f"{change.verb}-header {word(change.name)} {literal(change.value)}".rstrip()
+def _header_directive(change: HeaderChange) -> str:
+    return f"{change.verb}-header {escape_argument(change.name)} {escape_log_format(change.value)}".rstrip()
 
 
-def servers(action: Action) -> Iterator[str]:
+def render_servers(action: RoutingAction) -> Iterator[str]:
     """Yield a HAProxy backend's `server` lines, with timeouts, TLS and session affinity."""
     yield "http-request disable-l7-retry unless METH_GET"
     if action.connect_ms:
@@ -228,10 +245,10 @@ def servers(action: Action) -> Iterator[str]:
         yield f"timeout server {action.silence_ms}"
         yield f"timeout tunnel {max(action.silence_ms, 3_600_000)}"
     if action.cookie:
-        yield f"cookie {word(action.cookie)} insert indirect nocache httponly"
+        yield f"cookie {escape_argument(action.cookie)} insert indirect nocache httponly"
     options = " ssl verify none" if action.tls else ""
     if action.server_name and action.tls:
-        options += f" sni str({word(action.server_name)})"
+        options += f" sni str({escape_argument(action.server_name)})"
     if action.http2:
         options += " alpn h2" if action.tls else " proto h2"
     if action.server_name or action.outside:
@@ -241,25 +258,25 @@ def servers(action: Action) -> Iterator[str]:
         yield f"http-request set-var(txn.hops) {hops} if {{ {hops} ge 0 }}"
         yield f"http-request set-header {_HOPS} '%[var(txn.hops,0),add(1)]'"
     if action.outside:
-        yield from _outside(action.outside, options)
+        yield from _external_server_lines(action.outside, options)
     names = [f"{address}:{port}" for address, port in action.endpoints]
     if action.session:
-        yield from session.keep(action.session, names)
-    for at in map(word, names):
-        yield f"server {at} {at}{options}" + (f" cookie {digest(at)}" if action.cookie else "")
+        yield from session.sticky_routing_lines(action.session, names)
+    for at in map(escape_argument, names):
+        yield f"server {at} {at}{options}" + (f" cookie {short_hash(at)}" if action.cookie else "")
 
 
-def _outside(endpoint: Endpoint, options: str) -> Iterator[str]:
+def _external_server_lines(endpoint: Endpoint, options: str) -> Iterator[str]:
     """Yield the HAProxy lines for a backend outside the cluster, given as (host, port).
 
     A name is resolved for each request, so that forbidden addresses can be refused: HAProxy would
     not check the address of a `server` that is given by name.
     """
     host, port = endpoint
-    if outside.is_address(host):
-        yield f"server outside {word(host)}:{port}{options}"
+    if outside.is_ip_address(host):
+        yield f"server outside {escape_argument(host)}:{port}{options}"
         return
-    yield f"http-request do-resolve(txn.address,dns,ipv4) str({word(host)})"
+    yield f"http-request do-resolve(txn.address,dns,ipv4) str({escape_argument(host)})"
     yield "http-request deny status 503 unless { var(txn.address) -m found }"
     yield f"http-request deny status 503 if {{ var(txn.address) -m ip {' '.join(outside.FORBIDDEN)} }}"
     yield "http-request set-dst var(txn.address)"

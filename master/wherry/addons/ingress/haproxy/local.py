@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wherry.addons.ingress.controller import Delivery
-from wherry.addons.ingress.haproxy.archive import SCRIPT, pack
-from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.controller import DeliveryResult
+from wherry.addons.ingress.haproxy.archive import SCRIPT, pack_config_archive
+from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.table import STANDARD_PORTS, STATUS_PORT, Entry, Port, Table
 from wherry.addons.ingress.views import Secret
 from wherry.api.errors import ConfigError
@@ -29,7 +29,7 @@ class LocalHaproxy:
     After a restart, HAProxy serves the configuration archive that was left in `directory`.
     """
 
-    def __init__(self, directory: Path, setup: Setup) -> None:
+    def __init__(self, directory: Path, setup: HaproxySettings) -> None:
         self._directory = directory
         self._setup = setup
         self._ports: set[Port] = set()
@@ -46,7 +46,7 @@ class LocalHaproxy:
     @property
     def version(self) -> str:
         """Return the version of the configuration archive that HAProxy serves."""
-        return self._read("serving")
+        return self._read_file("serving")
 
     async def run(self) -> None:
         """Run HAProxy until cancelled, and then let it drain its connections.
@@ -58,7 +58,7 @@ class LocalHaproxy:
         if shutil.which("haproxy", path=path) is None:
             raise ConfigError("the program haproxy is missing: install HAProxy")
         for number in (STATUS_PORT, *(each.number for each in STANDARD_PORTS)):
-            if why := self._why_taken(number):
+            if why := self._why_port_unavailable(number):
                 raise ConfigError(why)
         script = self._directory / "run.sh"
         try:
@@ -81,7 +81,7 @@ class LocalHaproxy:
                 process.terminate()
             await process.wait()
 
-    async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
+    async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> DeliveryResult:
         """Give HAProxy the routing `table`, and return once HAProxy serves it.
 
         Ports that other programs occupy are left out, and are listed as refused in the result.
@@ -89,27 +89,33 @@ class LocalHaproxy:
         del secrets
         ports = {each for each in table if isinstance(each, Port)}.difference(STANDARD_PORTS)
         held = {each.number for each in self._ports or self._ports_of_last_run(ports)}
-        taken = {each: self._why_taken(each.number) for each in ports if each.number not in held}
+        taken = {
+            each: self._why_port_unavailable(each.number)
+            for each in ports
+            if each.number not in held
+        }
         refused: dict[Entry, str] = {each: why for each, why in taken.items() if why}
-        archive = pack(tuple(each for each in table if each not in refused), self._setup)
+        archive = pack_config_archive(
+            tuple(each for each in table if each not in refused), self._setup
+        )
         if archive.data != self._data:
             atomic_write(self._directory / "part-0", archive.data, mode=0o600)
             self._data, self._ports = archive.data, ports.difference(refused)
         async with asyncio.timeout(_START_S):
             while self.version != archive.version:  # noqa: ASYNC110
                 await asyncio.sleep(0.02)
-        return Delivery(refused)
+        return DeliveryResult(refused)
 
     def _ports_of_last_run(self, ports: set[Port]) -> set[Port]:
-        config = self._read("files/haproxy.cfg") if self.pid else ""
+        config = self._read_file("files/haproxy.cfg") if self.pid else ""
         return {each for each in ports if f"\nfrontend port_{each.number}\n" in config}
 
-    def _read(self, name: str) -> str:
+    def _read_file(self, name: str) -> str:
         with suppress(FileNotFoundError):
             return (self._directory / name).read_text()
         return ""
 
-    def _why_taken(self, port: int) -> str:
+    def _why_port_unavailable(self, port: int) -> str:
         try:
             for address in self._setup.addresses or [""]:
                 family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -20,23 +20,23 @@ from urllib.parse import unquote_to_bytes
 from wherry.addons.ingress.haproxy import session
 from wherry.addons.ingress.haproxy.backend import (
     AUTH_BACKEND,
-    auth_name,
-    backend,
-    servers,
-    userlist,
+    auth_backend_name,
+    render_backend,
+    render_servers,
+    render_userlist,
 )
-from wherry.addons.ingress.haproxy.text import MAX_STEPS, digest, regex, word
+from wherry.addons.ingress.haproxy.text import MAX_STEPS, bounded_regex, escape_argument, short_hash
 from wherry.addons.ingress.table import (
     ALL,
     HTTPS,
     LONGEST_MS,
     MAX_HEADER_BYTES,
     STATUS_PORT,
-    Action,
     Certificate,
-    Field,
-    Match,
+    FieldMatch,
     Port,
+    RequestMatch,
+    RoutingAction,
     Rule,
     Table,
     TrustedProxies,
@@ -109,7 +109,7 @@ _FORWARDED: Final = """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Setup:
+class HaproxySettings:
     """The HAProxy settings that are not in the routing table; the defaults suit a pod.
 
     Attributes:
@@ -126,7 +126,7 @@ class Setup:
     nameserver: str = ""
 
 
-def render(table: Table, setup: Setup) -> dict[str, str]:
+def render(table: Table, setup: HaproxySettings) -> dict[str, str]:
     """Render a routing table as HAProxy's files, and return their contents by file name.
 
     `haproxy.cfg`, which changes most often, comes last.
@@ -137,24 +137,24 @@ def render(table: Table, setup: Setup) -> dict[str, str]:
     backends = _backend_names(rules)
     header_bytes = max([_HEADER_BYTES, *(action.header_bytes for _, action in backends)])
     lines = [_GLOBAL, f"  tune.bufsize {min(header_bytes, MAX_HEADER_BYTES)}", _COMMON]
-    lines += _status(setup)
+    lines += _status_frontend_lines(setup)
     for port in (each for each in table if isinstance(each, Port)):
-        lines += _frontend(port, setup, proxies)
-        lines += _switching([each for each in rules if each.port == port.number], backends)
+        lines += _frontend_lines(port, setup, proxies)
+        lines += _routing_lines([each for each in rules if each.port == port.number], backends)
         if port.tls:
-            files |= _certificates(port, table, setup.default_pem)
+            files |= _certificate_files(port, table, setup.default_pem)
     for (owner, action), name in backends.items():
-        lines += backend(name, owner, action)
+        lines += render_backend(name, owner, action)
     for auth in {action.auth.users: action.auth for _, action in backends if action.auth}.values():
-        lines += userlist(auth)
-    lines += _auth(backends)
+        lines += render_userlist(auth)
+    lines += _auth_sections(backends)
     if any(each.outside or (each.forward and each.forward.to.outside) for _, each in backends):
         source = f"nameserver given {setup.nameserver}" if setup.nameserver else "parse-resolv-conf"
         lines += ["resolvers dns", f"  {source}", "  accepted_payload_size 4096"]
     return files | {CONFIG: "\n".join(lines) + "\n"}
 
 
-def _backend_names(rules: Iterable[Rule]) -> dict[tuple[str, Action], str]:
+def _backend_names(rules: Iterable[Rule]) -> dict[tuple[str, RoutingAction], str]:
     """Return a HAProxy backend name for each (owner, action), such as `Ingress_shop_web_0`.
 
     The name shows the object in logs and metrics.
@@ -167,36 +167,38 @@ def _backend_names(rules: Iterable[Rule]) -> dict[tuple[str, Action], str]:
     return names
 
 
-def _bind(port: int, setup: Setup, options: str = "") -> Iterator[str]:
+def _bind_lines(port: int, setup: HaproxySettings, options: str = "") -> Iterator[str]:
     number = setup.moved.get(port, port)
     for address in setup.addresses or ["0.0.0.0"]:  # noqa: S104
-        yield f"  bind {word(address)}:{number}{' v6only' if ':' in address else ''}{options}"
+        yield f"  bind {escape_argument(address)}:{number}{' v6only' if ':' in address else ''}{options}"
     if not setup.addresses:
         yield from ("  .if defined(HAS_IPV6)", f"  bind :::{number} v6only{options}", "  .endif")
 
 
-def _status(setup: Setup) -> Iterator[str]:
+def _status_frontend_lines(setup: HaproxySettings) -> Iterator[str]:
     yield "frontend status"
-    yield from _bind(STATUS_PORT, setup)
+    yield from _bind_lines(STATUS_PORT, setup)
     yield "  option httpclose"
     yield "  monitor-uri /healthz"
     yield "  http-request use-service prometheus-exporter if { path /metrics }"
     yield "  default_backend not_found"
 
 
-def _auth(backends: Iterable[tuple[str, Action]]) -> Iterator[str]:
+def _auth_sections(backends: Iterable[tuple[str, RoutingAction]]) -> Iterator[str]:
     """Yield the HAProxy sections through which `actions.lua` reaches the `auth-url` servers."""
     yield "frontend auth"
     yield "  bind unix@auth.sock"
     yield f"  use_backend auth_%[req.fhdr({AUTH_BACKEND})]"
-    wanted = {auth_name(owner, a.forward): a.forward.to for owner, a in backends if a.forward}
+    wanted = {
+        auth_backend_name(owner, a.forward): a.forward.to for owner, a in backends if a.forward
+    }
     for name, action in wanted.items():
         yield f"backend auth_{name}"
         yield f"  http-request del-header {AUTH_BACKEND}"
-        yield from (f"  {each}" for each in servers(action))
+        yield from (f"  {each}" for each in render_servers(action))
 
 
-def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]:
+def _frontend_lines(port: Port, setup: HaproxySettings, proxies: Sequence[str]) -> Iterator[str]:
     """Yield HAProxy's `frontend` section for `port`, without the routing rules.
 
     After a reload, the old process hands further requests of its open connections to its successor
@@ -210,7 +212,7 @@ def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]
     yield f"  server successor unix@{number}.sock send-proxy-v2"
     yield f"frontend port_{number}"
     tls = f" ssl crt-list files/{number}.list alpn h2,http/1.1" if port.tls else ""
-    yield from _bind(number, setup, tls)
+    yield from _bind_lines(number, setup, tls)
     yield f"  bind unix@{number}.sock accept-proxy"
     if setup.access_log:
         yield from ("  log fd@3 format raw local0 info", "  option httplog", "  option dontlognull")
@@ -218,7 +220,7 @@ def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]
     yield "  http-request capture var(txn.host) len 253"  # `wherry why` reads it in the access log
     yield f"  http-request set-var(txn.scheme) str({'https' if port.tls else 'http'})"
     yield f"  http-request set-header X-Forwarded-Port {number}"
-    yield from (f"  {each}" for each in _behind(proxies) if proxies)
+    yield from (f"  {each}" for each in _trusted_proxy_lines(proxies) if proxies)
     yield _FORWARDED.strip("\n")
     yield f"  http-request set-var(txn.random) rand({ALL})"
     yield "  http-request set-var(txn.now) date(0,ms)"
@@ -226,12 +228,12 @@ def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]
     yield "  default_backend not_found"
 
 
-def _behind(proxies: Sequence[str]) -> Iterator[str]:
+def _trusted_proxy_lines(proxies: Sequence[str]) -> Iterator[str]:
     """Yield HAProxy lines that take client address and scheme from trusted `proxies`' headers.
 
     X-Forwarded-For is read from its right end, since the client may have written the rest itself.
     """
-    yield from (f"acl proxy src {word(each)}" for each in proxies)
+    yield from (f"acl proxy src {escape_argument(each)}" for each in proxies)
     secure = "proxy { req.hdr(x-forwarded-proto,-1) -m str -i https wss }"
     yield f"http-request set-header X-Forwarded-Port {HTTPS} if {secure} {{ var(txn.scheme) -m str http }}"
     yield f"http-request set-var(txn.scheme) str(https) if {secure}"
@@ -241,7 +243,7 @@ def _behind(proxies: Sequence[str]) -> Iterator[str]:
         yield f"http-request set-src {sample} if {when}"
 
 
-def _certificates(port: Port, table: Table, default_pem: str) -> dict[str, str]:
+def _certificate_files(port: Port, table: Table, default_pem: str) -> dict[str, str]:
     """Return HAProxy's crt-list for a TLS `port`, and the PEM files, by file name.
 
     The list's first line is the default certificate. If several objects name a host, the first
@@ -255,31 +257,42 @@ def _certificates(port: Port, table: Table, default_pem: str) -> dict[str, str]:
         *((each.pem, each.host) for each in found if each.host and owners[each.host] == each.owner),
         *((pem, "") for pem in unnamed[1:]),  # for the names in the certificate itself
     ]
-    lines = (f"{digest(pem)}.pem {word(host)}".strip() + "\n" for pem, host in listed)
-    return {f"{digest(pem)}.pem": pem for pem, _ in listed} | {
+    lines = (
+        f"{short_hash(pem)}.pem {escape_argument(host)}".strip() + "\n" for pem, host in listed
+    )
+    return {f"{short_hash(pem)}.pem": pem for pem, _ in listed} | {
         f"{port.number}.list": "".join(lines)
     }
 
 
-def _switching(rules: Sequence[Rule], backends: Mapping[tuple[str, Action], str]) -> Iterator[str]:
+def _routing_lines(
+    rules: Sequence[Rule], backends: Mapping[tuple[str, RoutingAction], str]
+) -> Iterator[str]:
     """Yield HAProxy's `acl` and `use_backend` lines that route requests by `rules`.
 
     A regular expression that gives up does not match, and a later rule would get a request that this
     one is to protect. So a second line refuses the request unless the opposite expression matches.
     """
     names: dict[tuple[str, ...], str] = {}
-    patterns = Counter(each.match.host for each in rules for _ in range(_patterns(each.match)))
+    patterns = Counter(each.match.host for each in rules for _ in range(_count_regexes(each.match)))
     for rule in rules:
         match = rule.match
         steps = max(1, min(MAX_STEPS, _STEPS_OF_A_HOST // (patterns[match.host] or 1)))
-        terms: list[tuple[str, tuple[str, ...]]] = [("", (each,)) for each in _tests(match, steps)]
+        terms: list[tuple[str, tuple[str, ...]]] = [
+            ("", (each,)) for each in _acl_tests(match, steps)
+        ]
         if match.except_hosts:
-            terms.append(("!", tuple(_host(each, one_label=False) for each in match.except_hosts)))
+            terms.append(
+                ("!", tuple(_host_acl(each, one_label=False) for each in match.except_hosts))
+            )
         uses = {backends[rule.owner, rule.action]: terms}
         if match.path_type.startswith("regex"):
             test, pattern = "var(txn.path) -m reg --", path_pattern(match)
-            uses["undecided"] = [*terms, ("!", (f"{test} {regex(f'(?!{pattern})', steps)}",))]
-            terms.append(("", (f"{test} {regex(pattern, steps)}",)))
+            uses["undecided"] = [
+                *terms,
+                ("!", (f"{test} {bounded_regex(f'(?!{pattern})', steps)}",)),
+            ]
+            terms.append(("", (f"{test} {bounded_regex(pattern, steps)}",)))
         for name, all_of in uses.items():
             for _, any_of in all_of:
                 if any_of not in names:
@@ -288,40 +301,42 @@ def _switching(rules: Sequence[Rule], backends: Mapping[tuple[str, Action], str]
             yield f"  use_backend {name} if {' '.join(sign + names[of] for sign, of in all_of)}"
 
 
-def _patterns(match: Match) -> int:
+def _count_regexes(match: RequestMatch) -> int:
     fields = sum(each.regex for each in (*match.headers, *match.query))
     return match.path_type.startswith("regex") + 4 * fields  # a query may repeat a parameter
 
 
-def _tests(match: Match, steps: int) -> Iterator[str]:
+def _acl_tests(match: RequestMatch, steps: int) -> Iterator[str]:
     if match.host:
-        yield _host(match.host, one_label=match.one_label)
+        yield _host_acl(match.host, one_label=match.one_label)
     path = unquote_to_bytes(match.path)
     if match.path_type == "exact":
-        yield f"var(txn.path) -m str -- {word(path)}"
+        yield f"var(txn.path) -m str -- {escape_argument(path)}"
     elif match.path_type == "prefix":
-        yield f"var(txn.directory) -m beg -- {word(path.rstrip(b'/'))}/"
+        yield f"var(txn.directory) -m beg -- {escape_argument(path.rstrip(b'/'))}/"
     if match.method:
-        yield f"method -- {word(match.method)}"
+        yield f"method -- {escape_argument(match.method)}"
     for each in match.headers:
-        yield _field(f"req.fhdr({word(each.name)}{',1' if each.regex else ''})", each, steps)
+        yield _field_acl(
+            f"req.fhdr({escape_argument(each.name)}{',1' if each.regex else ''})", each, steps
+        )
     for each in match.query:
-        yield _field(f"url_param({word(each.name)}),url_dec(1)", each, steps)
+        yield _field_acl(f"url_param({escape_argument(each.name)}),url_dec(1)", each, steps)
     if match.session:
-        yield from session.valid(match.session)
+        yield from session.valid_token_acls(match.session)
     if match.below < ALL:
         yield f"var(txn.random) -m int lt {match.below}"
 
 
-def _host(host: str, *, one_label: bool) -> str:
+def _host_acl(host: str, *, one_label: bool) -> str:
     if not host.startswith("*"):
-        return f"var(txn.host) -m str -- {word(host)}"
+        return f"var(txn.host) -m str -- {escape_argument(host)}"
     if one_label:
-        return f"var(txn.domain) -m str -- {word(host)}"
-    return f"var(txn.host) -m end -- {word(host[1:])}"
+        return f"var(txn.domain) -m str -- {escape_argument(host)}"
+    return f"var(txn.host) -m end -- {escape_argument(host[1:])}"
 
 
-def _field(sample: str, wanted: Field, steps: int) -> str:
+def _field_acl(sample: str, wanted: FieldMatch, steps: int) -> str:
     if wanted.regex:
-        return f"{sample} -m reg -- {regex(f'(?:{wanted.value})$', steps)}"
-    return f"{sample} -m str -- {word(wanted.value)}"
+        return f"{sample} -m reg -- {bounded_regex(f'(?:{wanted.value})$', steps)}"
+    return f"{sample} -m str -- {escape_argument(wanted.value)}"

@@ -22,35 +22,35 @@ _SAMPLES: Final = {
 }
 
 
-def word(text: str | bytes) -> str:
+def escape_argument(text: str | bytes) -> str:
     """Escape `text` as one HAProxy argument, so that quotes, spaces, `#` and `$` are literal."""
     data = text if isinstance(text, bytes) else text.encode()
     return re.sub(rb"[^\w/.:*-]", lambda found: b"\\x%02x" % found[0][0], data).decode()
 
 
-def literal(text: str) -> str:
+def escape_log_format(text: str) -> str:
     """Escape `text` as a HAProxy log-format argument, in which `%` would begin an expression."""
-    return word(text.replace("%", "%%"))
+    return escape_argument(text.replace("%", "%%"))
 
 
-def template(text: str) -> str:
+def translate_nginx_template(text: str) -> str:
     """Convert text with `${name}` nginx variables to an escaped HAProxy log-format argument."""
 
-    def sample(found: re.Match[str]) -> str:
+    def variable_to_sample(found: re.Match[str]) -> str:
         header = found[1].removeprefix("http_").replace("_", "-")
         return f"%[{_SAMPLES.get(found[1]) or f'req.fhdr({header})'}]"
 
-    return word(VARIABLE.sub(sample, text.replace("%", "%%")))
+    return escape_argument(VARIABLE.sub(variable_to_sample, text.replace("%", "%%")))
 
 
-def regex(pattern: str, steps: int = MAX_STEPS) -> str:
+def bounded_regex(pattern: str, steps: int = MAX_STEPS) -> str:
     """Return `pattern` as an anchored HAProxy regex that fails after `steps` or on long text.
 
     HAProxy serves nobody else during a match, and its watchdog ends it after two seconds.
     """
-    return word(f"(*LIMIT_MATCH={steps})(?s)^(?!.{{{LONGEST_SUBJECT + 1}}}){pattern}")
+    return escape_argument(f"(*LIMIT_MATCH={steps})(?s)^(?!.{{{LONGEST_SUBJECT + 1}}}){pattern}")
 
 
-def digest(text: str) -> str:
+def short_hash(text: str) -> str:
     """Return a short hash of a text, for use as a name in HAProxy's configuration."""
     return hashlib.sha256(text.encode()).hexdigest()[:32]

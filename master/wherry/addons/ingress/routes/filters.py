@@ -8,18 +8,20 @@ from wherry.addons.ingress import pattern, syntax
 from wherry.addons.ingress.table import (
     HTTP,
     HTTPS,
-    Action,
     HeaderChange,
-    Match,
     Port,
     Redirect,
-    Rewrite,
+    RequestMatch,
+    RoutingAction,
+    UrlRewrite,
     path_pattern,
 )
 from wherry.api.gateway import Filter, HeaderModifier, PathModifier, UrlModifier
 
 
-def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port: Port) -> Action:
+def apply_filters(
+    action: RoutingAction, filters: Iterable[Filter], match: RequestMatch, port: Port
+) -> RoutingAction:
     """Return `action` with an HTTPRoute's `filters`, for requests of `match` on `port`.
 
     Raises:
@@ -29,15 +31,15 @@ def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port:
     rewrite, redirect = action.rewrite, action.redirect
     for each in filters:
         if each.type == "RequestHeaderModifier":
-            request += _changes(each.request_header_modifier)
+            request += _header_changes(each.request_header_modifier)
         elif each.type == "ResponseHeaderModifier":
-            response += _changes(each.response_header_modifier)
+            response += _header_changes(each.response_header_modifier)
         elif each.type == "RequestRedirect":
-            rewrite = _rewrite(each.request_redirect.path, match)
-            redirect = _redirect(each.request_redirect, port)
+            rewrite = _translate_rewrite(each.request_redirect.path, match)
+            redirect = _translate_redirect(each.request_redirect, port)
         elif each.type == "URLRewrite":
-            rewrite = _rewrite(each.url_rewrite.path, match) or rewrite
-            if host := syntax.host(each.url_rewrite.hostname):
+            rewrite = _translate_rewrite(each.url_rewrite.path, match) or rewrite
+            if host := syntax.validate_host(each.url_rewrite.hostname):
                 request.append(HeaderChange("set", "Host", host))
         else:
             raise ValueError(f"the filter {each.type!r} is not supported")
@@ -50,34 +52,40 @@ def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port:
     )
 
 
-def _changes(given: HeaderModifier) -> list[HeaderChange]:
-    name = syntax.header_to_change
+def _header_changes(given: HeaderModifier) -> list[HeaderChange]:
+    name = syntax.validate_changeable_header
     return [
-        *(HeaderChange("set", name(each.name), syntax.line(each.value)) for each in given.set),
-        *(HeaderChange("add", name(each.name), syntax.line(each.value)) for each in given.add),
+        *(
+            HeaderChange("set", name(each.name), syntax.validate_single_line(each.value))
+            for each in given.set
+        ),
+        *(
+            HeaderChange("add", name(each.name), syntax.validate_single_line(each.value))
+            for each in given.add
+        ),
         *(HeaderChange("del", name(each)) for each in given.remove),
     ]
 
 
-def _rewrite(given: PathModifier | None, match: Match) -> Rewrite | None:
+def _translate_rewrite(given: PathModifier | None, match: RequestMatch) -> UrlRewrite | None:
     if given is None:
         return None
     if given.replace_full_path is not None:
-        return Rewrite("", syntax.path(given.replace_full_path or "/"))
+        return UrlRewrite("", syntax.validate_url_path(given.replace_full_path or "/"))
     if match.path_type != "prefix":
         raise ValueError("ReplacePrefixMatch needs a match of type PathPrefix")
     if prefix := given.replace_prefix_match.rstrip("/"):
-        return Rewrite(path_pattern(match), rf"{syntax.path(prefix)}\1")
-    return Rewrite(f"{pattern.escape(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
+        return UrlRewrite(path_pattern(match), rf"{syntax.validate_url_path(prefix)}\1")
+    return UrlRewrite(f"{pattern.escape_path_as_regex(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
 
 
-def _redirect(given: UrlModifier, listener: Port) -> Redirect:
+def _translate_redirect(given: UrlModifier, listener: Port) -> Redirect:
     """Translate a RequestRedirect; its port defaults to the scheme's, or else the listener's."""
     tls = given.scheme == "https" if given.scheme else listener.tls
     port = given.port or (0 if given.scheme else listener.number)
     return Redirect(
         code=given.status_code,
         scheme="https" if tls else "http",
-        host=syntax.host(given.hostname),
+        host=syntax.validate_host(given.hostname),
         port=0 if port == (HTTPS if tls else HTTP) else port,
     )

@@ -1,6 +1,6 @@
 """Attaches HTTPRoutes to listeners, and translates their rules. Pure.
 
-Weights become rules that differ in `Match.below`. For backends of weight 1 and 3, the first rule takes
+Weights become rules that differ in `RequestMatch.below`. For backends of weight 1 and 3, the first rule takes
 requests whose random number is below a quarter of `ALL`, and the second the rest. The share of a
 backend that cannot be used, and a rule with a filter that is not supported, answer 500.
 With `sessionPersistence`, a rule for each backend comes before these, and takes the requests that have
@@ -15,22 +15,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, syntax
-from wherry.addons.ingress.cluster import Backend, Cluster, oldest_first
-from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.addons.ingress.cluster import IngressClusterView, ResolvedBackend, oldest_first
+from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
 from wherry.addons.ingress.routes.filters import apply_filters
-from wherry.addons.ingress.routes.session import session_of
+from wherry.addons.ingress.routes.session import translate_session
 from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
     MAX_RULES,
-    Action,
-    Field,
-    Match,
+    FieldMatch,
     PathType,
     Port,
+    RequestMatch,
+    RoutingAction,
     Rule,
-    checked_path,
-    covers,
+    pattern_covers_host,
+    validate_route_path,
 )
 from wherry.api.duration import parse_duration
 from wherry.api.gateway import (
@@ -48,7 +48,7 @@ from wherry.api.objects import ObjectMeta
 
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
-_FAILURE: Final = Action(status=500)
+_FAILURE: Final = RoutingAction(status=500)
 
 
 @dataclass(slots=True)
@@ -62,14 +62,16 @@ class RouteState:
     """
 
     route: HttpRoute
-    parents: dict[Reference, Problem | None] = field(default_factory=dict)
-    unresolved: Problem | None = None
+    parents: dict[Reference, ConditionProblem | None] = field(default_factory=dict)
+    unresolved: ConditionProblem | None = None
     invalid: dict[int, str] = field(default_factory=dict)
     rules: dict[Rule, int] = field(default_factory=dict)
     """The table's rules, each with the index of the route's rule that it comes from."""
 
 
-def translate_routes(cluster: Cluster, gateways: Mapping[str, GatewayState]) -> list[RouteState]:
+def translate_routes(
+    cluster: IngressClusterView, gateways: Mapping[str, GatewayState]
+) -> list[RouteState]:
     """Translate all HTTPRoutes, oldest first, and record each in the listeners it attaches to."""
     found = [RouteState(route) for route in oldest_first(cluster.routes.values())]
     for state in found:
@@ -77,15 +79,19 @@ def translate_routes(cluster: Cluster, gateways: Mapping[str, GatewayState]) -> 
         for ref in spec.parent_refs:
             gateway = gateways.get(f"{ref.namespace or namespace}/{ref.name}")
             if gateway is not None and ref.is_a(GATEWAY):
-                state.parents[ref] = _attach(state, ref, gateway, cluster)
-        backends = (_backend(b, namespace, cluster) for r in spec.rules for b in r.backend_refs)
-        state.unresolved = next((each for each in backends if isinstance(each, Problem)), None)
+                state.parents[ref] = _attach_to_gateway(state, ref, gateway, cluster)
+        backends = (
+            _resolve_backend_ref(b, namespace, cluster) for r in spec.rules for b in r.backend_refs
+        )
+        state.unresolved = next(
+            (each for each in backends if isinstance(each, ConditionProblem)), None
+        )
     return found
 
 
-def _attach(
-    state: RouteState, ref: Reference, gateway: GatewayState, cluster: Cluster
-) -> Problem | None:
+def _attach_to_gateway(
+    state: RouteState, ref: Reference, gateway: GatewayState, cluster: IngressClusterView
+) -> ConditionProblem | None:
     meta = state.route.metadata
     named = [
         each
@@ -93,13 +99,21 @@ def _attach(
         if ref.section_name in ("", each.spec.name) and ref.port in (0, each.spec.port)
     ]
     if not named:
-        return Problem("NoMatchingParent", "the Gateway has no such listener")
-    allowing = [each for each in named if _allows(each, gateway, meta.namespace, cluster)]
+        return ConditionProblem("NoMatchingParent", "the Gateway has no such listener")
+    allowing = [
+        each for each in named if _listener_allows_route(each, gateway, meta.namespace, cluster)
+    ]
     if not allowing:
-        return Problem("NotAllowedByListeners", "allowedRoutes does not include this route")
-    hosts = [(each, host) for each in allowing for host in _hosts(state.route, each, gateway)]
+        return ConditionProblem(
+            "NotAllowedByListeners", "allowedRoutes does not include this route"
+        )
+    hosts = [
+        (each, host) for each in allowing for host in _host_matches(state.route, each, gateway)
+    ]
     if not hosts:
-        return Problem("NoMatchingListenerHostname", "no listener matches any of these hostnames")
+        return ConditionProblem(
+            "NoMatchingListenerHostname", "no listener matches any of these hostnames"
+        )
     rules = state.route.spec.rules
     each_host = sum(
         max(len(r.matches), 1) * max(len(r.backend_refs), 1) * (2 if r.session_persistence else 1)
@@ -107,19 +121,19 @@ def _attach(
     )
     if len(state.rules) + len(hosts) * each_host > MAX_RULES:
         what = "combinations of listener, hostname, match and backend"
-        return Problem("UnsupportedValue", f"the route has more than {MAX_RULES} {what}")
+        return ConditionProblem("UnsupportedValue", f"the route has more than {MAX_RULES} {what}")
     for listener, host in hosts:
         listener.routes.add(meta.key)
-        if listener.serves:
+        if listener.can_serve:
             _add_rules(state, host, listener.port, cluster)
     return None
 
 
-def _allows(
-    listener: ListenerState, gateway: GatewayState, namespace: str, cluster: Cluster
+def _listener_allows_route(
+    listener: ListenerState, gateway: GatewayState, namespace: str, cluster: IngressClusterView
 ) -> bool:
     allowed = listener.spec.allowed_routes.namespaces
-    if not listener.takes_http_routes:
+    if not listener.allows_http_routes:
         return False
     if allowed.source != "Selector":
         return allowed.source == "All" or namespace == gateway.gateway.metadata.namespace
@@ -131,96 +145,112 @@ def _allows(
     return valid and allowed.selector.compiled().matches(labels)
 
 
-def _hosts(route: HttpRoute, listener: ListenerState, gateway: GatewayState) -> Iterator[Match]:
+def _host_matches(
+    route: HttpRoute, listener: ListenerState, gateway: GatewayState
+) -> Iterator[RequestMatch]:
     """Yield a host match for each hostname that both an HTTPRoute and `listener` cover.
 
     Each match excludes the hostnames of more specific listeners on the same port.
     """
     own = listener.spec.hostname
     others = (each.spec.hostname for each in gateway.listeners if each.port == listener.port)
-    narrower = tuple(each for each in others if each != own and covers(own, each))
+    narrower = tuple(each for each in others if each != own and pattern_covers_host(own, each))
     for wanted in route.spec.hostnames or [""]:
-        if covers(own, wanted) or covers(wanted, own):
-            yield Match(host=wanted if covers(own, wanted) else own, except_hosts=narrower)
+        if pattern_covers_host(own, wanted) or pattern_covers_host(wanted, own):
+            yield RequestMatch(
+                host=wanted if pattern_covers_host(own, wanted) else own, except_hosts=narrower
+            )
 
 
-def _add_rules(state: RouteState, host: Match, port: Port, cluster: Cluster) -> None:
+def _add_rules(
+    state: RouteState, host: RequestMatch, port: Port, cluster: IngressClusterView
+) -> None:
     meta = state.route.metadata
     for index, rule in enumerate(state.route.spec.rules):
         for given in rule.matches or [RouteMatch()]:
             shares = []
             try:
-                match = _match(host, given)
+                match = _translate_match(host, given)
                 shares = [(match, _FAILURE)]
-                shares = list(_shares(rule, match, port, meta, cluster))
+                shares = list(_weighted_actions(rule, match, port, meta, cluster))
             except ValueError as error:
                 state.invalid[index] = str(error)
             for share in shares:
                 state.rules.setdefault(Rule(f"HTTPRoute/{meta.key}", port.number, *share), index)
 
 
-def _match(host: Match, given: RouteMatch) -> Match:
+def _translate_match(host: RequestMatch, given: RouteMatch) -> RequestMatch:
     path_type = _PATH_TYPES.get(given.path.type, "prefix")
     return replace(
         host,
         path_type=path_type,
-        path=checked_path(path_type, syntax.line(given.path.value or "/")),
+        path=validate_route_path(path_type, syntax.validate_single_line(given.path.value or "/")),
         method=given.method,
-        headers=_fields([replace(each, name=each.name.lower()) for each in given.headers]),
-        query=_fields(given.query_params),
+        headers=_translate_field_matches(
+            [replace(each, name=each.name.lower()) for each in given.headers]
+        ),
+        query=_translate_field_matches(given.query_params),
     )
 
 
-def _fields(given: Sequence[Value]) -> tuple[Field, ...]:
+def _translate_field_matches(given: Sequence[Value]) -> tuple[FieldMatch, ...]:
     firsts = {each.name: each for each in reversed(given)}.values()
     found = tuple(
-        Field(syntax.name(each.name), syntax.line(each.value), each.type == "RegularExpression")
+        FieldMatch(
+            syntax.validate_field_name(each.name),
+            syntax.validate_single_line(each.value),
+            each.type == "RegularExpression",
+        )
         for each in firsts
     )
     for each in found:
         if each.regex:
-            pattern.checked(each.value)
+            pattern.validate_regex(each.value)
     return found
 
 
-def _shares(
-    rule: RouteRule, match: Match, port: Port, route: ObjectMeta, cluster: Cluster
-) -> Iterator[tuple[Match, Action]]:
+def _weighted_actions(
+    rule: RouteRule, match: RequestMatch, port: Port, route: ObjectMeta, cluster: IngressClusterView
+) -> Iterator[tuple[RequestMatch, RoutingAction]]:
     if rule.retry is not None:
         raise ValueError("retry is not supported")
     limits_ms = [
         round(1000 * parse_duration(each)) or LONGEST_MS for each in rule.timeouts.values()
     ]
-    common = Action(silence_ms=min(min(limits_ms, default=0), LONGEST_MS))
+    common = RoutingAction(silence_ms=min(min(limits_ms, default=0), LONGEST_MS))
     common = apply_filters(common, rule.filters, match, port)
     if common.redirect:
         yield match, common
         return
 
-    def action_of(ref: BackendRef) -> Action:
-        backend = _backend(ref, route.namespace, cluster)
-        if not isinstance(backend, Backend):
+    def backend_action(ref: BackendRef) -> RoutingAction:
+        backend = _resolve_backend_ref(ref, route.namespace, cluster)
+        if not isinstance(backend, ResolvedBackend):
             return _FAILURE
-        action = replace(backend.into(common), session=session_of(route, rule, match, ref))
+        action = replace(
+            backend.apply_to_action(common), session=translate_session(route, rule, match, ref)
+        )
         return apply_filters(action, ref.filters, match, port)
 
-    for action in map(action_of, rule.backend_refs if rule.session_persistence else ()):
+    for action in map(backend_action, rule.backend_refs if rule.session_persistence else ()):
         if action.endpoints or action.outside:  # otherwise its clients begin new sessions
             yield replace(match, session=action.session), action
     refs = [each for each in rule.backend_refs if each.weight > 0]
     sums = list(accumulate(each.weight for each in refs))
     for ref, so_far in zip(refs, sums, strict=True):
-        yield replace(match, below=ALL * so_far // sums[-1]), action_of(ref)
+        yield replace(match, below=ALL * so_far // sums[-1]), backend_action(ref)
     if not refs:
         yield match, _FAILURE
 
 
-def _backend(ref: BackendRef, namespace: str, cluster: Cluster) -> Backend | Problem:
+def _resolve_backend_ref(
+    ref: BackendRef, namespace: str, cluster: IngressClusterView
+) -> ResolvedBackend | ConditionProblem:
     if not ref.is_a(SERVICE):
-        return Problem("InvalidKind", f"{ref.name!r} is not a Service")
-    if not cluster.permits(HTTP_ROUTE, namespace, SERVICE, ref):
-        return Problem("RefNotPermitted", f"no ReferenceGrant allows Service {ref.name!r}")
+        return ConditionProblem("InvalidKind", f"{ref.name!r} is not a Service")
+    if not cluster.permits_reference(HTTP_ROUTE, namespace, SERVICE, ref):
+        return ConditionProblem("RefNotPermitted", f"no ReferenceGrant allows Service {ref.name!r}")
     try:
-        return cluster.backend(ref.namespace or namespace, ref.name, ref.port)
+        return cluster.resolve_backend(ref.namespace or namespace, ref.name, ref.port)
     except ValueError as error:
-        return Problem("BackendNotFound", str(error))
+        return ConditionProblem("BackendNotFound", str(error))

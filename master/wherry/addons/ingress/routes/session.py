@@ -5,7 +5,7 @@ import re
 from typing import Final
 
 from wherry.addons.ingress import syntax
-from wherry.addons.ingress.table import Match, Session
+from wherry.addons.ingress.table import RequestMatch, SessionPersistence
 from wherry.api.duration import parse_duration
 from wherry.api.gateway import BackendRef, RouteRule
 from wherry.api.objects import ObjectMeta
@@ -14,7 +14,9 @@ _PLAIN_PATH: Final = re.compile(r"(/[\w.~-]+)*(?=/|$)", re.ASCII)
 _PLAIN_REGEX: Final = re.compile(r"(/[\w~-]+)*(?=/(?![?*{])|$)", re.ASCII)
 
 
-def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef) -> Session | None:
+def translate_session(
+    route: ObjectMeta, rule: RouteRule, match: RequestMatch, ref: BackendRef
+) -> SessionPersistence | None:
     """Return the `sessionPersistence` settings for the backend `ref` of an HTTPRoute's rule.
 
     The result is None if the rule has none.
@@ -30,13 +32,20 @@ def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef
     if given.type not in ("Cookie", "Header"):
         raise ValueError(f"sessionPersistence of type {given.type!r} is not supported")
     header = given.type == "Header"
-    name = given.session_name or f"session-{_short(route.key, rule.name or _spelled(rule))}"
+    name = (
+        given.session_name
+        or f"session-{_short_hash(route.key, rule.name or _matches_as_values(rule))}"
+    )
     path = "" if header else cookie_path(match)
-    session = Session(
-        name=syntax.header_to_change(name) if header else syntax.name(name),
+    session = SessionPersistence(
+        name=syntax.validate_changeable_header(name)
+        if header
+        else syntax.validate_field_name(name),
         header=header,
         path=path,
-        backend=_short(route.key, name, path, ref.namespace or route.namespace, ref.name, ref.port),
+        backend=_short_hash(
+            route.key, name, path, ref.namespace or route.namespace, ref.name, ref.port
+        ),
         absolute_ms=round(1000 * parse_duration(given.absolute_timeout)),
         idle_ms=round(1000 * parse_duration(given.idle_timeout)),
         permanent=given.cookie_config.lifetime_type == "Permanent",
@@ -46,7 +55,7 @@ def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef
     return session
 
 
-def cookie_path(match: Match) -> str:
+def cookie_path(match: RequestMatch) -> str:
     """Return the session cookie's `Path`: the leading segments of all paths that `match` takes.
 
     It ends before any segment that clients might percent-escape, and is at least "/".
@@ -56,7 +65,7 @@ def cookie_path(match: Match) -> str:
     return found[0] if found and found[0] and not (regex and "|" in match.path) else "/"
 
 
-def _spelled(rule: RouteRule) -> list[object]:
+def _matches_as_values(rule: RouteRule) -> list[object]:
     """Return an HTTPRoute rule's matches as plain values, to hash into a session's name.
 
     Their `repr` stays the same when the view classes get another field.
@@ -67,5 +76,5 @@ def _spelled(rule: RouteRule) -> list[object]:
     ]
 
 
-def _short(*parts: object) -> str:
+def _short_hash(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:12]

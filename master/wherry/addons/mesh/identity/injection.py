@@ -69,11 +69,13 @@ class BindingController:
         if await self._stands_back():
             actions = [delete(_BINDING, each.metadata) for each in found.values() if each]
         else:
-            actions = [_binding(name, policy.metadata) for name in found]  # also undoes edits
+            actions = [
+                _apply_binding_action(name, policy.metadata) for name in found
+            ]  # also undoes edits
         return Result(actions, again_s=_LOOK_S)
 
 
-def _binding(name: str, policy: ObjectMeta) -> Apply:
+def _apply_binding_action(name: str, policy: ObjectMeta) -> Apply:
     owner = {"apiVersion": _POLICY.api_version, "kind": _POLICY.kind}
     owner |= {"name": policy.name, "uid": policy.uid}
     template = {"name": "wherry-mesh-sidecar", "namespace": "kube-system"}
@@ -90,7 +92,7 @@ def _binding(name: str, policy: ObjectMeta) -> Apply:
     return Apply(_BINDING, "", name, body)
 
 
-def _all_namespaces(caches: Caches, _old: Meta | None, _new: Meta | None) -> list[str]:
+def _all_namespace_keys(caches: Caches, _old: Meta | None, _new: Meta | None) -> list[str]:
     return [each.metadata.name for each in caches[kinds.NAMESPACE].values()]
 
 
@@ -99,7 +101,7 @@ class MissingSidecarController:
 
     name = "mesh-injection"
     indices = ()
-    sources = (Source(kinds.NAMESPACE, own_key), Source(_BINDING, _all_namespaces, delay_s=1.0))
+    sources = (Source(kinds.NAMESPACE, own_key), Source(_BINDING, _all_namespace_keys, delay_s=1.0))
 
     def __init__(self) -> None:
         self._told_at: dict[str, dict[str, float]] = {}
@@ -114,14 +116,14 @@ class MissingSidecarController:
         if env.caches[_BINDING].get(mesh.INJECTION) is None:
             return NOTHING
         pods = await env.fetch_objects(kinds.POD, key, labels="!wherry.io/sidecar")
-        events = [event for pod in pods for event in _missing(pod)]
+        events = [event for pod in pods for event in _missing_sidecar_events(pod)]
         recent = {uid: at for uid, at in before.items() if 0 <= env.now - at < _REPEAT_S}
         new = [event for event in events if event.ref["uid"] not in recent][:_MAX_EVENTS]
         self._told_at[key] = recent | {event.ref["uid"]: env.now for event in new}
         return Result(new, again_s=_LOOK_S)
 
 
-def _missing(pod: Json) -> Iterator[Emit]:
+def _missing_sidecar_events(pod: Json) -> Iterator[Emit]:
     meta, spec = msgspec.convert(pod["metadata"], ObjectMeta), pod["spec"]
     names = ([each["name"] for each in spec.get(f, ())] for f in ("initContainers", "volumes"))
     wish = meta.labels.get(mesh.INJECT_LABEL, meta.annotations.get(mesh.INJECT_LABEL))

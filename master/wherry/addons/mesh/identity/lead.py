@@ -18,7 +18,7 @@ from wherry.control.caches import InformerSet
 from wherry.control.driver import Driver
 
 
-async def lead(
+async def run_identity_controllers(
     api: Api, clock: Clock, rng: Random, stands_back: Callable[[], Awaitable[bool]]
 ) -> None:
     """Run the mesh's root CA, certificate signer and injection controllers until cancelled.
@@ -32,7 +32,7 @@ async def lead(
     caches = InformerSet(api, rng, views)
     named = f"metadata.name={signer.NAME}"
     secrets = Informer(
-        api, kinds.SECRET, signer.Secret, namespace=signer.NAMESPACE, fields=named, rng=rng
+        api, kinds.SECRET, signer.RootCASecret, namespace=signer.NAMESPACE, fields=named, rng=rng
     )
     secret = partial(secrets.get, f"{signer.NAMESPACE}/{signer.NAME}")
     events = EventRecorder(api, clock, "wherry-mesh", rng=rng)

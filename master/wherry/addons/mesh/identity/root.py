@@ -39,7 +39,7 @@ _MAX_RETIRED: Final = 4
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Root:
+class RootCA:
     """The mesh's root CA certificate and key, and for a while the earlier roots; all in PEM."""
 
     certificate: bytes
@@ -48,69 +48,71 @@ class Root:
     """This root's name and key, signed by the root before it."""
     retired: bytes = b""
 
-    def check(self) -> None:
+    def check_can_sign(self) -> None:
         """Raise `ValueError` unless this root can sign."""
         certificate = x509.load_pem_x509_certificate(self.certificate)
         for pem in filter(None, (self.cross, self.retired)):
             x509.load_pem_x509_certificates(pem)
-        if certificate.public_key() != _private(self.key).public_key():
+        if certificate.public_key() != _load_private_key(self.key).public_key():
             raise ValueError("the key does not match the certificate")
         values = (each.value for each in certificate.extensions)
         if not any(isinstance(each, x509.BasicConstraints) and each.ca for each in values):
             raise ValueError("the certificate is not a CA certificate")
 
     @property
-    def ends_at(self) -> float:
+    def expires_at(self) -> float:
         """The end of the root's validity, epoch seconds."""
         return x509.load_pem_x509_certificate(self.certificate).not_valid_after_utc.timestamp()
 
     @property
-    def begins_at(self) -> float:
+    def valid_from(self) -> float:
         """The beginning of the root's validity, epoch seconds."""
         return x509.load_pem_x509_certificate(self.certificate).not_valid_before_utc.timestamp()
 
     @property
-    def retires_at(self) -> float:
+    def previous_root_retires_at(self) -> float:
         """When all certificates of the previous root have expired, in epoch seconds."""
-        return self.begins_at + _ROOT_BACKDATE_S + LEAF_S
+        return self.valid_from + _ROOT_BACKDATE_S + LEAF_S
 
     @property
-    def bundle(self) -> str:
+    def trust_bundle(self) -> str:
         """The PEM trust bundle for pods: the current root CA and any retired ones."""
         return (self.certificate + self.retired).decode()
 
 
-def create_root(now: float, old: Root | None = None) -> Root:
+def create_root(now: float, old: RootCA | None = None) -> RootCA:
     """Create a new root CA for the mesh; `old`, if still valid, cross-signs and stays trusted."""
     pem = create_key()
-    key, serial = _private(pem), x509.random_serial_number()
+    key, serial = _load_private_key(pem), x509.random_serial_number()
     name = x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, TRUST_DOMAIN),
             x509.NameAttribute(NameOID.COMMON_NAME, f"Wherry mesh root {serial:x}"[:25]),
         ]
     )
-    builder = _builder(name, key.public_key(), now - _ROOT_BACKDATE_S, now + ROOT_S, ca=True)
-    new = Root(_sign(builder, name, key), pem)
-    if old is None or not old.begins_at <= now < old.ends_at:
+    builder = _certificate_builder(
+        name, key.public_key(), now - _ROOT_BACKDATE_S, now + ROOT_S, ca=True
+    )
+    new = RootCA(_sign_certificate(builder, name, key), pem)
+    if old is None or not old.valid_from <= now < old.expires_at:
         return new
-    retired = x509.load_pem_x509_certificates(old.bundle.encode())[:_MAX_RETIRED]
-    cross = _sign(builder, retired[0].subject, _private(old.key))
-    return replace(new, cross=cross, retired=b"".join(map(_pem, retired)))
+    retired = x509.load_pem_x509_certificates(old.trust_bundle.encode())[:_MAX_RETIRED]
+    cross = _sign_certificate(builder, retired[0].subject, _load_private_key(old.key))
+    return replace(new, cross=cross, retired=b"".join(map(_to_pem, retired)))
 
 
-def next_root(root: Root | None, now: float, *, asked: bool) -> Root:
+def rotate_root_if_due(root: RootCA | None, now: float, *, asked: bool) -> RootCA:
     """Return the mesh's root CA for `now`: a new one if `root` is missing or about to expire.
 
     `asked` is an administrator's request for a new root. Earlier roots are dropped once no valid
     certificate needs them.
     """
-    if root is None or asked or now >= root.ends_at - REPLACE_S:
+    if root is None or asked or now >= root.expires_at - REPLACE_S:
         return create_root(now, root)
-    return Root(root.certificate, root.key) if now >= root.retires_at else root
+    return RootCA(root.certificate, root.key) if now >= root.previous_root_retires_at else root
 
 
-def issue(root: Root, identity: str, key: PublicKey, begin: float, end: float) -> str:
+def issue_svid(root: RootCA, identity: str, key: PublicKey, begin: float, end: float) -> str:
     """Sign an X.509-SVID for `key` with the SPIFFE id `identity`; return its PEM chain.
 
     `begin` and `end` are its validity in epoch seconds. The URI is the certificate's only name.
@@ -118,15 +120,15 @@ def issue(root: Root, identity: str, key: PublicKey, begin: float, end: float) -
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(identity)])
     builder = (
-        _builder(x509.Name([]), key, begin, end, ca=False)
+        _certificate_builder(x509.Name([]), key, begin, end, ca=False)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(names, critical=True)
     )
     issuer = x509.load_pem_x509_certificate(root.certificate).subject
-    return (_sign(builder, issuer, _private(root.key)) + root.cross).decode()
+    return (_sign_certificate(builder, issuer, _load_private_key(root.key)) + root.cross).decode()
 
 
-def _builder(
+def _certificate_builder(
     name: x509.Name, key: PublicKey, begin: float, end: float, *, ca: bool
 ) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
@@ -152,15 +154,15 @@ def _builder(
     )
 
 
-def _sign(
+def _sign_certificate(
     builder: x509.CertificateBuilder, issuer: x509.Name, key: ec.EllipticCurvePrivateKey
 ) -> bytes:
     signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
     builder = builder.issuer_name(issuer).serial_number(x509.random_serial_number())
-    return _pem(builder.add_extension(signer, critical=False).sign(key, hashes.SHA256()))
+    return _to_pem(builder.add_extension(signer, critical=False).sign(key, hashes.SHA256()))
 
 
-def _private(pem: bytes) -> ec.EllipticCurvePrivateKey:
+def _load_private_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (TypeError, UnsupportedAlgorithm) as error:
@@ -170,5 +172,5 @@ def _private(pem: bytes) -> ec.EllipticCurvePrivateKey:
     raise ValueError("the key is not an EC key")
 
 
-def _pem(certificate: x509.Certificate) -> bytes:
+def _to_pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)

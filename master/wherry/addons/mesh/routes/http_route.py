@@ -10,10 +10,10 @@ from typing import Annotated, Final
 
 import msgspec
 
-from wherry.addons.mesh.objects import Objects, reference_key
+from wherry.addons.mesh.objects import ObjectIndex, reference_key
 from wherry.addons.mesh.routes import parts
-from wherry.addons.mesh.routes.parts import Target, Translation
-from wherry.addons.mesh.views import Strict
+from wherry.addons.mesh.routes.parts import RouteTarget, RouteTranslation
+from wherry.addons.mesh.views import StrictView
 from wherry.api import Json
 from wherry.api.gateway import (
     HTTP_ROUTE,
@@ -38,22 +38,24 @@ _REDIRECTS: Final = {
 }
 
 
-class _Retry(Strict, frozen=True, kw_only=True):
+class _Retry(StrictView, frozen=True, kw_only=True):
     codes: tuple[Annotated[int, msgspec.Meta(ge=400, le=599)], ...] = ()
     attempts: Annotated[int, msgspec.Meta(ge=0, le=100)] = 2
     backoff: str = "25ms"
 
 
-def translate(objects: Objects, route: HttpRoute) -> Translation:
-    """Translate an HTTPRoute to Envoy routes in rule order; callers sort by `precedence`."""
-    found, namespace = Translation(), route.metadata.namespace
+def translate(objects: ObjectIndex, route: HttpRoute) -> RouteTranslation:
+    """Translate an HTTPRoute to Envoy routes in rule order; callers sort by `precedence_key`."""
+    found, namespace = RouteTranslation(), route.metadata.namespace
     for index, rule in enumerate(route.spec.rules):
-        clusters = [_cluster(objects, found, namespace, each) for each in rule.backend_refs]
+        clusters = [
+            _backend_cluster_name(objects, found, namespace, each) for each in rule.backend_refs
+        ]
         for given in rule.matches or [RouteMatch()]:
             match = None
             try:
-                match = _match(given)
-                what = _handling(rule, match, clusters)
+                match = _translate_match(given)
+                what = _translate_rule_action(rule, match, clusters)
             except ValueError as error:
                 found.invalid[index], what = str(error), _FAILURE
             if match:
@@ -62,7 +64,7 @@ def translate(objects: Objects, route: HttpRoute) -> Translation:
     return found
 
 
-def precedence(route: Json) -> tuple[int, ...]:
+def precedence_key(route: Json) -> tuple[int, ...]:
     """Return an Envoy route's sort key: exact path, regex, longest prefix, method, headers."""
     match = route["match"]
     method = any(each["name"] == ":method" for each in match["headers"])
@@ -76,35 +78,42 @@ def precedence(route: Json) -> tuple[int, ...]:
     )
 
 
-def _cluster(objects: Objects, found: Translation, namespace: str, ref: BackendRef) -> str:
+def _backend_cluster_name(
+    objects: ObjectIndex, found: RouteTranslation, namespace: str, ref: BackendRef
+) -> str:
     if key := reference_key(ref, namespace):
-        return found.cluster(objects, Target(key, ref.port), ref.name)
+        return found.resolve_cluster_name(objects, RouteTarget(key, ref.port), ref.name)
     found.unresolved.append(f"{ref.kind} {ref.name} is not a Service")
     return parts.UNRESOLVED
 
 
-def _match(given: RouteMatch) -> Json:
-    path = parts.line(given.path.value or "/")
+def _translate_match(given: RouteMatch) -> Json:
+    path = parts.validate_single_line(given.path.value or "/")
     if given.path.type == "RegularExpression":
-        match: Json = {"safe_regex": parts.regex(path)}
+        match: Json = {"safe_regex": parts.regex_matcher(path)}
     elif not re.fullmatch("/[^?#]*", path):
         raise ValueError(f"{path[:80]!r} is not a path")
     elif given.path.type == "Exact":
         match = {"path": path}
     else:
         match = {"path_separated_prefix": path.rstrip("/")} if path.strip("/") else {"prefix": "/"}
-    headers = _fields([msgspec.structs.replace(e, name=e.name.lower()) for e in given.headers])
+    headers = _translate_field_matches(
+        [msgspec.structs.replace(e, name=e.name.lower()) for e in given.headers]
+    )
     if given.method:
         headers.append({"name": ":method", "string_match": {"exact": given.method}})
-    return match | {"headers": headers, "query_parameters": _fields(given.query_params)}
+    return match | {
+        "headers": headers,
+        "query_parameters": _translate_field_matches(given.query_params),
+    }
 
 
-def _fields(given: Sequence[Value]) -> list[Json]:
+def _translate_field_matches(given: Sequence[Value]) -> list[Json]:
     """Translate header or query parameter matches; of several with one name, the first counts."""
     return [
         {
-            "name": parts.token(each.name),
-            "string_match": {"safe_regex": parts.regex(each.value)}
+            "name": parts.validate_field_name(each.name),
+            "string_match": {"safe_regex": parts.regex_matcher(each.value)}
             if each.type == "RegularExpression"
             else {"exact": each.value},
         }
@@ -112,68 +121,79 @@ def _fields(given: Sequence[Value]) -> list[Json]:
     ]
 
 
-def _handling(rule: RouteRule, match: Json, clusters: list[str]) -> Json:
+def _translate_rule_action(rule: RouteRule, match: Json, clusters: list[str]) -> Json:
     if rule.session_persistence:
         raise ValueError("sessionPersistence is not supported in the mesh")
     urls = {
         each.type: each for each in rule.filters if each.type in ("RequestRedirect", "URLRewrite")
     }
-    changes = _headers([each for each in rule.filters if each.type not in urls])
+    changes = _translate_header_filters([each for each in rule.filters if each.type not in urls])
     if redirect := urls.get("RequestRedirect"):
-        return {"redirect": _redirect(redirect.request_redirect, match), **changes}
+        return {"redirect": _translate_redirect(redirect.request_redirect, match), **changes}
     shares = [
-        {"name": cluster, "weight": each.weight, **_headers(each.filters)}
+        {"name": cluster, "weight": each.weight, **_translate_header_filters(each.filters)}
         for cluster, each in zip(clusters, rule.backend_refs, strict=True)
         if each.weight > 0
     ]
     if not shares:
         return _FAILURE
-    action = parts.action(shares, missing="INTERNAL_SERVER_ERROR") | _limits(rule)
+    action = parts.weighted_route_action(
+        shares, missing="INTERNAL_SERVER_ERROR"
+    ) | _timeouts_and_retries(rule)
     if rewrite := urls.get("URLRewrite"):
-        action |= _new_path(rewrite.url_rewrite.path, match)
+        action |= _translate_path_rewrite(rewrite.url_rewrite.path, match)
         if host := rewrite.url_rewrite.hostname:
-            action["host_rewrite_literal"] = parts.line(host)
+            action["host_rewrite_literal"] = parts.validate_single_line(host)
     return {"route": action, **changes}
 
 
-def _limits(rule: RouteRule) -> Json:
+def _timeouts_and_retries(rule: RouteRule) -> Json:
     policy = parts.retry_policy(2, parts.SAFE_RETRIES)
     if rule.retry is not None:
         retry = msgspec.convert(rule.retry, _Retry)  # a ValidationError is a ValueError
         policy = parts.retry_policy(retry.attempts, f"{parts.SAFE_RETRIES},reset", retry.codes)
-        if float((pause := parts.seconds(retry.backoff))[:-1]):
+        if float((pause := parts.to_protobuf_duration(retry.backoff))[:-1]):
             policy["retry_back_off"] = {"base_interval": pause}
     if each_try := rule.timeouts.get("backendRequest"):
-        policy["per_try_timeout"] = parts.seconds(each_try)
-    return {"timeout": parts.seconds(rule.timeouts.get("request", "0s")), "retry_policy": policy}
+        policy["per_try_timeout"] = parts.to_protobuf_duration(each_try)
+    return {
+        "timeout": parts.to_protobuf_duration(rule.timeouts.get("request", "0s")),
+        "retry_policy": policy,
+    }
 
 
-def _headers(filters: Sequence[Filter]) -> Json:
+def _translate_header_filters(filters: Sequence[Filter]) -> Json:
     found: Json = {}
     for each in filters:
         if each.type == "RequestHeaderModifier":
-            found |= _modifier("request", each.request_header_modifier)
+            found |= _translate_header_modifier("request", each.request_header_modifier)
         elif each.type == "ResponseHeaderModifier":
-            found |= _modifier("response", each.response_header_modifier)
+            found |= _translate_header_modifier("response", each.response_header_modifier)
         else:
             raise ValueError(f"the filter {each.type} is not supported here")
     return found
 
 
-def _modifier(side: str, of: HeaderModifier) -> Json:
-    set_, add = ([(e.name, parts.literal(e.value)) for e in given] for given in (of.set, of.add))
+def _translate_header_modifier(side: str, of: HeaderModifier) -> Json:
+    set_, add = (
+        [(e.name, parts.escape_format_string(e.value)) for e in given] for given in (of.set, of.add)
+    )
     return parts.header_changes(side, set_, add, of.remove)
 
 
-def _redirect(to: UrlModifier, match: Json) -> Json:
+def _translate_redirect(to: UrlModifier, match: Json) -> Json:
     if to.status_code not in _REDIRECTS:
         raise ValueError(f"{to.status_code} is not the status of a redirect")
     given = {"scheme_redirect": to.scheme, "host_redirect": to.hostname, "port_redirect": to.port}
     found = {key: value for key, value in given.items() if value}
-    return found | _new_path(to.path, match) | {"response_code": _REDIRECTS[to.status_code]}
+    return (
+        found
+        | _translate_path_rewrite(to.path, match)
+        | {"response_code": _REDIRECTS[to.status_code]}
+    )
 
 
-def _new_path(to: PathModifier | None, match: Json) -> Json:
+def _translate_path_rewrite(to: PathModifier | None, match: Json) -> Json:
     if to is None:
         return {}
     if to.replace_full_path is not None:
@@ -184,5 +204,5 @@ def _new_path(to: PathModifier | None, match: Json) -> Json:
         prefix = re.escape(match.get("path_separated_prefix", ""))
         new = to.replace_prefix_match.rstrip("/")
         old, new = (f"^{prefix}", new) if new else (f"^{prefix}/?", "/")
-    substitution = parts.line(new).replace("\\", "\\\\")
-    return {"regex_rewrite": {"pattern": parts.regex(old), "substitution": substitution}}
+    substitution = parts.validate_single_line(new).replace("\\", "\\\\")
+    return {"regex_rewrite": {"pattern": parts.regex_matcher(old), "substitution": substitution}}

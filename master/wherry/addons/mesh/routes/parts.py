@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import re2
 
 from wherry.addons.mesh.envoy import REPEATABLE, RETRY_HEADER
-from wherry.addons.mesh.objects import Objects, named
+from wherry.addons.mesh.objects import ObjectIndex, describe_service
 from wherry.addons.mesh.views import DESTINATION_RULE, DestinationRule
 from wherry.api import Json
 from wherry.api.duration import parse_duration
@@ -28,7 +28,7 @@ FIELD_NAME: Final = "[-!#$%&'*+.^_`|~0-9A-Za-z]+"
 _LONGEST_S: Final = 365 * 86400
 
 
-class Target(NamedTuple):
+class RouteTarget(NamedTuple):
     """A port of a Service or of one of its subsets; `str()` gives its Envoy cluster's name."""
 
     service: str
@@ -45,14 +45,14 @@ class Target(NamedTuple):
         return f"subset {self.subset} of {service}" if self.subset else service
 
     @classmethod
-    def parse(cls, cluster: str) -> "Target | None":
+    def parse(cls, cluster: str) -> "RouteTarget | None":
         """Parse the name of an outbound Envoy cluster; return None for any other cluster."""
         found = re.fullmatch(r"outbound\|([0-9]{1,5})\|([-\w]*)\|([-\w]+/[-\w]+)", cluster)
         return cls(found[3], int(found[1]), found[2]) if found else None
 
 
 @dataclass(slots=True)
-class Translation:
+class RouteTranslation:
     """The Envoy routes of one VirtualService or HTTPRoute, for one Service port.
 
     Attributes:
@@ -65,16 +65,21 @@ class Translation:
     invalid: dict[int, str] = field(default_factory=dict)
     unresolved: list[str] = field(default_factory=list)
 
-    def is_void(self, rules: int) -> bool:
+    def are_all_rules_invalid(self, rules: int) -> bool:
         """Tell whether all of a route object's `rules` (a count) are invalid, so it is unused."""
         return 0 < rules == len(self.invalid)
 
-    def cluster(self, objects: Objects, target: Target, written: str = "") -> str:
+    def resolve_cluster_name(
+        self, objects: ObjectIndex, target: RouteTarget, written: str = ""
+    ) -> str:
         """Return the Envoy cluster name for `target`; if it does not resolve, record why.
 
         The result is then `UNRESOLVED`. `written` is the destination as the user wrote it.
         """
-        service, rule = objects.service(target.service), destination_rule(objects, target.service)
+        service, rule = (
+            objects.get_service(target.service),
+            find_destination_rule(objects, target.service),
+        )
         if service is None:
             why = "is not found"
         elif service.spec.type == "ExternalName":
@@ -87,7 +92,7 @@ class Translation:
             why = f"has no DestinationRule with the subset {target.subset}"
         else:
             return str(target)
-        name = named(target.service, written or target.service.partition("/")[2])
+        name = describe_service(target.service, written or target.service.partition("/")[2])
         self.unresolved.append(f"{name} {why}")
         return UNRESOLVED
 
@@ -102,12 +107,12 @@ def tcp_ports(service: Service) -> list[int]:
     return [each.port for each in service.spec.ports if each.protocol == "TCP"]
 
 
-def destination_rule(objects: Objects, service: str) -> DestinationRule | None:
+def find_destination_rule(objects: ObjectIndex, service: str) -> DestinationRule | None:
     """Return the spec of the oldest DestinationRule for the Service key `service`, or None."""
     return next((each.spec for each in objects.oldest_first(DESTINATION_RULE.kind, service)), None)
 
 
-def action(shares: list[Json], *, missing: str = "SERVICE_UNAVAILABLE") -> Json:
+def weighted_route_action(shares: list[Json], *, missing: str = "SERVICE_UNAVAILABLE") -> Json:
     """Return an Envoy route action to the weighted clusters `shares`, with safe retries.
 
     It has no timeout. `missing` is the response for a cluster that does not exist.
@@ -132,7 +137,7 @@ def retry_policy(attempts: int, on: str, statuses: Iterable[int] = ()) -> Json:
     }
 
 
-def with_repeats(route: Json) -> list[Json]:
+def with_idempotent_retries(route: Json) -> list[Json]:
     """Return an Envoy `route`, preceded by a copy that also retries GET and HEAD on a reset.
 
     Only a route with the default retry policy gets the copy.
@@ -148,7 +153,7 @@ def with_repeats(route: Json) -> list[Json]:
     return [route | {"match": match, "route": more}, route]
 
 
-def seconds(text: str) -> str:
+def to_protobuf_duration(text: str) -> str:
     """Convert a duration such as `1m30s` to protobuf's JSON form, `90.000s`.
 
     Raises:
@@ -160,7 +165,7 @@ def seconds(text: str) -> str:
     return f"{value:.3f}s"
 
 
-def regex(text: str) -> Json:
+def regex_matcher(text: str) -> Json:
     """Validate the RE2 expression `text`, and return it as an Envoy regex matcher.
 
     Raises:
@@ -178,7 +183,7 @@ def regex(text: str) -> Json:
     return {"regex": text}
 
 
-def token(name: str) -> str:
+def validate_field_name(name: str) -> str:
     """Return `name` after checking that it can name an HTTP header or query parameter.
 
     Raises:
@@ -189,7 +194,7 @@ def token(name: str) -> str:
     return name
 
 
-def line(text: str) -> str:
+def validate_single_line(text: str) -> str:
     """Return `text` after checking that it can be a header's value, a path or a host.
 
     Raises:
@@ -200,7 +205,7 @@ def line(text: str) -> str:
     return text
 
 
-def literal(text: str) -> str:
+def escape_format_string(text: str) -> str:
     """Escape `%` in `text`, so that Envoy's format strings treat it literally."""
     return text.replace("%", "%%")
 
@@ -210,28 +215,31 @@ def header_changes(
 ) -> Json:
     """Return the Envoy route fields that change headers; `side` is "request" or "response".
 
-    Values are Envoy's format strings; see `literal`.
+    Values are Envoy's format strings; see `escape_format_string`.
 
     Raises:
         ValueError: a name or a value is not allowed.
     """
     added = [
         {
-            "header": {"key": _changeable(name), "value": line(value)},
+            "header": {
+                "key": _validate_changeable_header(name),
+                "value": validate_single_line(value),
+            },
             "append_action": how,
             "keep_empty_value": True,
         }
         for how, pairs in (("OVERWRITE_IF_EXISTS_OR_ADD", set_), ("APPEND_IF_EXISTS_OR_ADD", add))
         for name, value in pairs
     ]
-    removed = [_changeable(each) for each in remove]
+    removed = [_validate_changeable_header(each) for each in remove]
     if len(added) > 1000:
         raise ValueError("more than 1000 headers are changed")
     found = {f"{side}_headers_to_add": added, f"{side}_headers_to_remove": removed}
     return {key: value for key, value in found.items() if value}
 
 
-def _changeable(name: str) -> str:
-    if token(name).lower() == "host":
+def _validate_changeable_header(name: str) -> str:
+    if validate_field_name(name).lower() == "host":
         raise ValueError("the header Host is changed by a rewrite only")
     return name.lower()

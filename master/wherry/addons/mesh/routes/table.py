@@ -6,9 +6,9 @@ as HTTP if it is the Service's only one and has routes, or if an HTTPRoute names
 """
 
 from wherry.addons.mesh import envoy
-from wherry.addons.mesh.objects import Objects, service_parents
+from wherry.addons.mesh.objects import ObjectIndex, service_parents
 from wherry.addons.mesh.routes import http_route, parts, virtual_service
-from wherry.addons.mesh.views import VIRTUAL_SERVICE, Config
+from wherry.addons.mesh.views import VIRTUAL_SERVICE, IstioObject
 from wherry.api import Json
 from wherry.api.gateway import HTTP_ROUTE, Reference
 from wherry.api.objects import Service
@@ -24,18 +24,18 @@ def why_no_listener(service: Service) -> str:
     return ""
 
 
-def attaches(ref: Reference, service: Service, port: ServicePort) -> bool:
+def attaches_to_port(ref: Reference, service: Service, port: ServicePort) -> bool:
     """Tell whether an HTTPRoute with the parentRef `ref` applies to this Service `port`.
 
-    If `ref` has neither `port` nor `sectionName`, `takes_routes` decides.
+    If `ref` has neither `port` nor `sectionName`, `accepts_portless_routes` decides.
     """
     if ref.port or ref.section_name:
         is_named = ref.port in (0, port.port) and ref.section_name in ("", port.name)
         return is_named and not envoy.is_opaque(port)
-    return takes_routes(service, port)
+    return accepts_portless_routes(service, port)
 
 
-def takes_routes(service: Service, port: ServicePort) -> bool:
+def accepts_portless_routes(service: Service, port: ServicePort) -> bool:
     """Tell whether routes that name no port apply to this `port` of `service`.
 
     They do if it is HTTP, or is the Service's only port and declares no other protocol.
@@ -44,32 +44,40 @@ def takes_routes(service: Service, port: ServicePort) -> bool:
     return envoy.is_http(port) or (len(service.spec.ports) == 1 and undeclared)
 
 
-def virtual_service_of(
-    objects: Objects, service: Service, port: ServicePort
-) -> tuple[Config, parts.Translation] | None:
+def effective_virtual_service(
+    objects: ObjectIndex, service: Service, port: ServicePort
+) -> tuple[IstioObject, parts.RouteTranslation] | None:
     """Return the VirtualService in effect for a Service port, and its Envoy routes; or None."""
-    if takes_routes(service, port):
+    if accepts_portless_routes(service, port):
         for each in objects.oldest_first(VIRTUAL_SERVICE.kind, service.metadata.key):
             found = virtual_service.translate(objects, each, port.port)
-            if not found.is_void(len(each.spec.http)):
+            if not found.are_all_rules_invalid(len(each.spec.http)):
                 return each, found
     return None
 
 
-def routes(objects: Objects, service: Service, port: ServicePort) -> list[Json] | None:
+def routes_for_port(objects: ObjectIndex, service: Service, port: ServicePort) -> list[Json] | None:
     """Return a Service port's Envoy routes in the order they are tried; None for plain TCP."""
     key = service.metadata.key
-    if holder := virtual_service_of(objects, service, port):
+    if holder := effective_virtual_service(objects, service, port):
         return holder[1].routes
     attached = [
         found
         for route in objects.oldest_first(HTTP_ROUTE.kind, key)
-        if any(of == key and attaches(ref, service, port) for ref, of in service_parents(route))
-        and not (found := http_route.translate(objects, route)).is_void(len(route.spec.rules))
+        if any(
+            of == key and attaches_to_port(ref, service, port) for ref, of in service_parents(route)
+        )
+        and not (found := http_route.translate(objects, route)).are_all_rules_invalid(
+            len(route.spec.rules)
+        )
     ]
     if attached:
-        return sorted((one for each in attached for one in each.routes), key=http_route.precedence)
+        return sorted(
+            (one for each in attached for one in each.routes), key=http_route.precedence_key
+        )
     if not envoy.is_http(port):
         return None
-    action = parts.action([{"name": str(parts.Target(key, port.port)), "weight": 1}])
+    action = parts.weighted_route_action(
+        [{"name": str(parts.RouteTarget(key, port.port)), "weight": 1}]
+    )
     return [{"name": "default", "match": {"prefix": "/"}, "route": action}]

@@ -1,7 +1,7 @@
 """Authentication: finds the `User` of a client certificate or a bearer token.
 
 As in kube-apiserver (`authenticator.Config.New`), a client certificate takes precedence: if it
-names a user, the token is not read. An expired certificate (`certified`) is ignored if the request
+names a user, the token is not read. An expired certificate (`certificate_user`) is ignored if the request
 also has a token, and refused if it has none.
 
 Tokens are tried in this order: the static token file, ServiceAccount tokens (signature and times,
@@ -29,23 +29,23 @@ from wherry.api.times import parse_time
 from wherry.apiserver.access.authentication.certified import (
     AUTHENTICATED,
     CREDENTIAL,
-    Certificates,
-    Certified,
+    CertificateUser,
+    ClientCertificateVerifier,
 )
-from wherry.apiserver.access.authentication.oidc import Oidc
-from wherry.apiserver.access.authentication.recent import Recent
+from wherry.apiserver.access.authentication.oidc import OidcVerifier
+from wherry.apiserver.access.authentication.recent import CredentialCache
 from wherry.apiserver.access.authentication.tokens import (
-    Identity,
     InvalidTokenError,
     TokenConfig,
+    TokenIdentity,
     TokenIssuer,
-    issuer_of,
+    unverified_issuer,
 )
-from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.cache.storage import CacheEntry
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
-from wherry.pki.trust import Authorities
+from wherry.pki.trust import ClientCaBundle
 
 BOOTSTRAPPERS = "system:bootstrappers"
 BOOTSTRAP_TYPE = "bootstrap.kubernetes.io/token"
@@ -76,17 +76,17 @@ def read_token_file(text: str) -> dict[bytes, User]:
         ConfigError: a line has too few columns.
     """
     users: dict[bytes, User] = {}
-    for line, cells in _rows(text):
+    for line, cells in _csv_rows(text):
         if not any(cells) or cells[0].startswith("#"):
             continue
         if len(cells) < 3 or not cells[0] or not cells[1]:
             raise ConfigError(f"token file, line {line}: expected token,user,uid[,groups]")
         groups = tuple(g.strip() for g in cells[3].split(",") if g.strip()) if cells[3:] else ()
-        users[_digest(cells[0])] = User(cells[1], (*groups, AUTHENTICATED), cells[2])
+        users[_token_digest(cells[0])] = User(cells[1], (*groups, AUTHENTICATED), cells[2])
     return users
 
 
-def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
+def _csv_rows(text: str) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the cells of each CSV row of a static token file."""
     found = _DELIMITER.search(text)
     delimiter = found[1] if found else ","
@@ -98,12 +98,12 @@ def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
         raise ConfigError(f"token file, line {rows.line_num}: {error}") from error
 
 
-class Lookup(Protocol):
+class ObjectLookup(Protocol):
     """Finds an API object by resource, namespace and name; implemented by the registry."""
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
-    ) -> Entry | None:
+    ) -> CacheEntry | None:
         """Return an object from the watch cache, or None if the object does not exist.
 
         With `fresh`, or on a cache miss, the object is read from the store.
@@ -116,13 +116,13 @@ class Authenticator:
 
     def __init__(
         self,
-        lookup: Lookup,
+        lookup: ObjectLookup,
         *,
         clock: Clock,
         tokens: TokenConfig | None = None,
         static: Mapping[bytes, User] | None = None,
-        authorities: Authorities | None = None,
-        oidc: Oidc | None = None,
+        authorities: ClientCaBundle | None = None,
+        oidc: OidcVerifier | None = None,
     ) -> None:
         """Combine the ways to authenticate.
 
@@ -140,8 +140,10 @@ class Authenticator:
         self._issuer = TokenIssuer(tokens) if tokens and tokens.signing_key else None
         self._oidc = oidc
         self._static = dict(static or {})
-        self._certificates = Certificates(clock, authorities)
-        self._accounts: Recent[tuple[Identity, User]] = Recent(clock.monotonic)
+        self._certificates = ClientCertificateVerifier(clock, authorities)
+        self._accounts: CredentialCache[tuple[TokenIdentity, User]] = CredentialCache(
+            clock.monotonic
+        )
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return the user of a client certificate (verified by TLS) or token.
@@ -152,26 +154,31 @@ class Authenticator:
         """
         refusal = UnauthorizedError("Unauthorized")
         try:
-            if certificate and (known := self._certificates.certified(certificate)) is not None:
+            if (
+                certificate
+                and (known := self._certificates.certificate_user(certificate)) is not None
+            ):
                 return known.user
         except UnauthorizedError as error:
             refusal = error
         if token:
-            return await self._by_token(token)
+            return await self._authenticate_token(token)
         raise refusal
 
-    def certified(self, certificate: bytes) -> Certified | None:
-        return self._certificates.certified(certificate)
+    def certificate_user(self, certificate: bytes) -> CertificateUser | None:
+        return self._certificates.certificate_user(certificate)
 
-    def trust(self, authorities: Authorities) -> None:
+    def set_trusted_cas(self, authorities: ClientCaBundle) -> None:
         """Replace the CAs that client certificates are verified with, also for open connections."""
-        self._certificates.trust(authorities)
+        self._certificates.set_trusted_cas(authorities)
 
-    def use_static(self, static: Mapping[bytes, User]) -> None:
+    def set_static_tokens(self, static: Mapping[bytes, User]) -> None:
         """Replace the users of the static token file."""
         self._static = dict(static)
 
-    async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
+    async def review_token(
+        self, token: str, audiences: Sequence[str]
+    ) -> tuple[User, tuple[str, ...]]:
         """Answer a TokenReview: return the token's user and the `audiences` it is valid for.
 
         Args:
@@ -184,84 +191,90 @@ class Authenticator:
         wanted = tuple(audiences or self._audiences)
         if (
             _JWT.fullmatch(token)
-            and _digest(token) not in self._static
-            and not self._provider(token)
+            and _token_digest(token) not in self._static
+            and not self._find_oidc_verifier(token)
         ):
-            who = self._verify(token, self._clock.now(), wanted)
-            await self._still_there(who, token)
-            return _user_of(who), tuple(a for a in wanted if a in who.audiences)
+            who = self._verify_account_token(token, self._clock.now(), wanted)
+            await self._check_bound_objects_exist(who, token)
+            return _service_account_user(who), tuple(a for a in wanted if a in who.audiences)
         # Other tokens are valid for the API servers only.
         ours = tuple(a for a in wanted if a in self._audiences)
         if wanted and not ours:
             raise UnauthorizedError(_INVALID)
-        return await self._by_token(token), ours
+        return await self._authenticate_token(token), ours
 
-    async def _by_token(self, token: str) -> User:
-        digest = _digest(token)
+    async def _authenticate_token(self, token: str) -> User:
+        digest = _token_digest(token)
         user = self._static.get(digest)
         if user is not None:
             return user
         if found := _BOOTSTRAP_TOKEN.fullmatch(token):
-            return await self._by_bootstrap_token(found[1], found[2])
-        if (provider := self._provider(token)) is None:
-            return await self._by_account(token, digest)
+            return await self._authenticate_bootstrap_token(found[1], found[2])
+        if (provider := self._find_oidc_verifier(token)) is None:
+            return await self._authenticate_service_account(token, digest)
         try:
             return await provider.authenticate(token)
         except InvalidTokenError as error:
-            raise _refused(str(error)) from error
+            raise _invalid_token_error(str(error)) from error
 
-    def _provider(self, token: str) -> Oidc | None:
+    def _find_oidc_verifier(self, token: str) -> OidcVerifier | None:
         """Return the OpenID Connect verifier if the token's `iss` names its issuer, else None."""
         oidc = self._oidc
-        return oidc if oidc is not None and issuer_of(token) == oidc.config.issuer else None
+        return oidc if oidc is not None and unverified_issuer(token) == oidc.config.issuer else None
 
     # -- ServiceAccounts --------------------------------------------------------------------
 
-    async def _by_account(self, token: str, digest: bytes) -> User:
+    async def _authenticate_service_account(self, token: str, digest: bytes) -> User:
         now = self._clock.now()
         known = self._accounts.get(digest)
         if known is None or now >= known[0].expires_s:
-            self._accounts.forget(digest)
-            who = self._verify(token, now, ())
-            known = who, _user_of(who)
+            self._accounts.evict(digest)
+            who = self._verify_account_token(token, now, ())
+            known = who, _service_account_user(who)
             self._accounts.put(digest, known)
-        await self._still_there(known[0], token)
+        await self._check_bound_objects_exist(known[0], token)
         return known[1]
 
-    def _verify(self, token: str, now: float, audiences: Sequence[str]) -> Identity:
+    def _verify_account_token(
+        self, token: str, now: float, audiences: Sequence[str]
+    ) -> TokenIdentity:
         if self._issuer is None or not _JWT.fullmatch(token):
             raise UnauthorizedError(_INVALID)
         try:
             return self._issuer.verify(token, now=now, audiences=audiences)
         except InvalidTokenError as error:
-            raise _refused(str(error)) from error
+            raise _invalid_token_error(str(error)) from error
 
-    async def _still_there(self, who: Identity, token: str) -> None:
+    async def _check_bound_objects_exist(self, who: TokenIdentity, token: str) -> None:
         """Raise `UnauthorizedError` if a token's ServiceAccount or bound object was deleted."""
         row = BUILT_IN[kinds.SERVICE_ACCOUNT]
         account = await self._lookup.find(row, who.namespace, who.name)
         if account is None:
-            raise _refused(f'serviceaccounts "{who.name}" not found')
+            raise _invalid_token_error(f'serviceaccounts "{who.name}" not found')
         if (uid := account.index.metadata.uid) != who.uid:
-            raise _refused(f"service account UID ({uid}) does not match claim ({who.uid})")
-        if self._long_deleted(account) or (who.secret and not await self._in_secret(who, token)):
-            raise _refused(_INVALIDATED)
+            raise _invalid_token_error(
+                f"service account UID ({uid}) does not match claim ({who.uid})"
+            )
+        if self._is_past_deletion_grace(account) or (
+            who.secret and not await self._is_token_in_secret(who, token)
+        ):
+            raise _invalid_token_error(_INVALIDATED)
         if who.bound is None:
             return
         kind = _BOUND[who.bound.kind]
         namespace = who.namespace if kind.namespaced else ""
         bound = await self._lookup.find(BUILT_IN[kind], namespace, who.bound.name)
-        if bound is None or self._long_deleted(bound):
-            raise _refused(_INVALIDATED)
+        if bound is None or self._is_past_deletion_grace(bound):
+            raise _invalid_token_error(_INVALIDATED)
         if (uid := bound.index.metadata.uid) != who.bound.uid:
             what = f"{kind.kind.lower()} UID ({uid}) does not match service account"
-            raise _refused(f"{what} {kind.kind.lower()} ref claim ({who.bound.uid})")
+            raise _invalid_token_error(f"{what} {kind.kind.lower()} ref claim ({who.bound.uid})")
 
-    def _long_deleted(self, entry: Entry) -> bool:
+    def _is_past_deletion_grace(self, entry: CacheEntry) -> bool:
         deleted = entry.index.metadata.deletion_timestamp
         return deleted is not None and self._clock.now() > parse_time(deleted) + _DELETED_S
 
-    async def _in_secret(self, who: Identity, token: str) -> bool:
+    async def _is_token_in_secret(self, who: TokenIdentity, token: str) -> bool:
         encoded = base64.b64encode(token.encode()).decode()
         for fresh in (False, True):  # the cache may still have the Secret without its token
             row = BUILT_IN[kinds.SECRET]
@@ -275,7 +288,7 @@ class Authenticator:
 
     # -- bootstrap --------------------------------------------------------------------------
 
-    async def _by_bootstrap_token(self, token_id: str, secret: str) -> User:
+    async def _authenticate_bootstrap_token(self, token_id: str, secret: str) -> User:
         """Return the user of a bootstrap token, or raise `UnauthorizedError`.
 
         The token is checked against the Secret `bootstrap-token-<token_id>` in kube-system.
@@ -290,7 +303,7 @@ class Authenticator:
             raise UnauthorizedError(_INVALID)
         if data.get("usage-bootstrap-authentication") != "true":
             raise UnauthorizedError("this bootstrap token may not be used to authenticate")
-        if data.get("expiration") and self._clock.now() >= _expiry(data["expiration"]):
+        if data.get("expiration") and self._clock.now() >= _parse_expiration(data["expiration"]):
             raise UnauthorizedError("the bootstrap token has expired")
         extra = [g for g in data.get("auth-extra-groups", "").split(",") if g]
         if not all(map(_BOOTSTRAP_GROUP.fullmatch, extra)):
@@ -299,7 +312,7 @@ class Authenticator:
         return User(f"system:bootstrap:{token_id}", groups)
 
 
-def _user_of(who: Identity) -> User:
+def _service_account_user(who: TokenIdentity) -> User:
     """Return the user of a ServiceAccount token, with its pod and node as extra fields."""
     extra = {CREDENTIAL: [f"JTI={who.token_id}"]} if who.token_id else {}
     pod = who.bound if who.bound is not None and who.bound.kind == "Pod" else None
@@ -315,7 +328,7 @@ def _user_of(who: Identity) -> User:
     return User(f"system:serviceaccount:{who.namespace}:{who.name}", groups, who.uid, extra)
 
 
-def _refused(why: str) -> UnauthorizedError:
+def _invalid_token_error(why: str) -> UnauthorizedError:
     """Return the 401 error for an invalid JWT, formatted as kube-apiserver formats it."""
     return UnauthorizedError(f"[{_INVALID}, {why}]")
 
@@ -334,7 +347,7 @@ def _bootstrap_data(secret: dict[str, Any]) -> dict[str, str]:
         return {}
 
 
-def _expiry(text: str) -> float:
+def _parse_expiration(text: str) -> float:
     """Parse a bootstrap token's `expiration` into Unix seconds; 0 (expired) if it is malformed."""
     try:
         return parse_time(text)
@@ -342,5 +355,5 @@ def _expiry(text: str) -> float:
         return 0.0
 
 
-def _digest(token: str) -> bytes:
+def _token_digest(token: str) -> bytes:
     return hashlib.sha256(token.encode()).digest()

@@ -23,9 +23,9 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError, WherryError
 from wherry.apiserver.access.authentication.certified import AUTHENTICATED, CREDENTIAL
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
-from wherry.apiserver.bodies.unicode import repaired_json
+from wherry.apiserver.bodies.unicode import repair_json_unicode
 from wherry.apiserver.verbs import User
-from wherry.http.client import Answer, Connection, exchange
+from wherry.http.client import ClientConnection, ClientResponse, send_request
 
 log = logging.getLogger(__name__)
 ALGORITHMS: Final = tuple(f"{a}{bits}" for a in ("RS", "ES", "PS") for bits in (256, 384, 512))
@@ -57,7 +57,7 @@ class OidcConfig:
     algorithms: tuple[str, ...] = ("RS256",)
 
 
-class _Provider(msgspec.Struct):
+class _DiscoveryDocument(msgspec.Struct):
     issuer: str
     jwks_uri: str
 
@@ -66,7 +66,7 @@ class _KeySet(msgspec.Struct):
     keys: list[dict[str, Any]]
 
 
-class _Registered(msgspec.Struct):
+class _RegisteredClaims(msgspec.Struct):
     iss: str
     aud: str | list[str]
     exp: float | str
@@ -74,20 +74,23 @@ class _Registered(msgspec.Struct):
     jti: Any = None
 
 
-def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
+def user_from_claims(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
     """Return the user that an ID token's claims name; the caller has verified the signature.
 
     Raises:
         InvalidTokenError: the claims are for another client or time, or name no user.
     """
     try:
-        token = msgspec.convert(claims, _Registered)
+        token = msgspec.convert(claims, _RegisteredClaims)
         listed = claims.get(config.groups_claim) if config.groups_claim else None
-        groups = msgspec.convert(_list(listed or []), list[str])
-        begin_s, end_s = 0.0 if token.nbf is None else _seconds(token.nbf), _seconds(token.exp)
+        groups = msgspec.convert(_string_as_list(listed or []), list[str])
+        begin_s, end_s = (
+            0.0 if token.nbf is None else _time_claim_s(token.nbf),
+            _time_claim_s(token.exp),
+        )
     except msgspec.DecodeError as error:
         raise InvalidTokenError(f"oidc: parse claims: {error}") from error
-    if token.iss != config.issuer or config.client_id not in _list(token.aud):
+    if token.iss != config.issuer or config.client_id not in _string_as_list(token.aud):
         raise InvalidTokenError(f'oidc: expected audience "{config.client_id}" of {config.issuer}')
     if not begin_s - _LEEWAY_S <= now < end_s:
         raise InvalidTokenError("oidc: token is expired or not valid yet")
@@ -107,7 +110,7 @@ def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
     )
 
 
-def _seconds(time: float | str) -> float:
+def _time_claim_s(time: float | str) -> float:
     """Return a time claim's value: some providers send the number in a string."""
     if not isinstance(time, str):
         return time
@@ -116,11 +119,11 @@ def _seconds(time: float | str) -> float:
     return msgspec.json.decode(time, type=float)
 
 
-def _list(value: Any) -> Any:
+def _string_as_list(value: Any) -> Any:
     return [value] if isinstance(value, str) else value
 
 
-class Oidc:
+class OidcVerifier:
     """Verifies ID tokens with the provider's keys."""
 
     def __init__(self, config: OidcConfig, fetch: Fetch, clock: Clock) -> None:
@@ -137,30 +140,30 @@ class Oidc:
         Raises:
             InvalidTokenError: the token is invalid, or the provider's keys are not known.
         """
-        claims = self._verified(token) if self._age_s() < _KEYS_S else None
+        claims = self._verified_claims(token) if self._keys_age_s() < _KEYS_S else None
         if claims is None:
-            await self._refresh()
-            claims = self._verified(token)
+            await self._refresh_keys()
+            claims = self._verified_claims(token)
         if claims is None:
             why = "failed to verify signature" if self._keys else "authenticator not initialized"
             raise InvalidTokenError(f"oidc: {why}")
-        return user_of(claims, self.config, self._clock.now())
+        return user_from_claims(claims, self.config, self._clock.now())
 
-    def _age_s(self) -> float:
+    def _keys_age_s(self) -> float:
         return self._clock.monotonic() - self._asked_s
 
-    def _verified(self, token: str) -> dict[str, Any] | None:
+    def _verified_claims(self, token: str) -> dict[str, Any] | None:
         for key in self._keys:
             # TypeError: the key is of another type than the token's algorithm needs.
             with suppress(jwt.PyJWTError, TypeError, msgspec.DecodeError):
                 if jwt.get_unverified_header(token).get("kid") in (None, "", key.key_id):
                     payload = jwt.api_jws.decode(token, key.key, list(self.config.algorithms))
-                    return msgspec.json.decode(repaired_json(payload), type=dict[str, Any])
+                    return msgspec.json.decode(repair_json_unicode(payload), type=dict[str, Any])
         return None
 
-    async def _refresh(self) -> None:
+    async def _refresh_keys(self) -> None:
         async with self._fetching:
-            if self._age_s() < _PAUSE_S:
+            if self._keys_age_s() < _PAUSE_S:
                 return
             try:
                 async with asyncio.timeout(_FETCH_S):
@@ -178,20 +181,20 @@ class Oidc:
 
     async def _fetch_keys(self) -> list[jwt.PyJWK]:
         url = f"{self.config.issuer.rstrip('/')}/.well-known/openid-configuration"
-        provider = msgspec.json.decode(await self._fetch(url), type=_Provider)
+        provider = msgspec.json.decode(await self._fetch(url), type=_DiscoveryDocument)
         if provider.issuer != self.config.issuer:
             raise ValueError(f"the provider reports its issuer as {provider.issuer!r}")
         found = msgspec.json.decode(await self._fetch(provider.jwks_uri), type=_KeySet)
         return jwt.PyJWKSet([key for key in found.keys if key.get("use", "sig") == "sig"]).keys
 
 
-async def fetch(context: ssl.SSLContext, url: str) -> bytes:
+async def fetch_https(context: ssl.SSLContext, url: str) -> bytes:
     """Return the body of an HTTPS GET of `url`, following redirects to HTTPS URLs.
 
-    With `context` bound, the function is a `Fetch` for `Oidc`.
+    With `context` bound, the function is a `Fetch` for `OidcVerifier`.
     """
     for _ in range(_MAX_REQUESTS):
-        answer, body = await _get(context, url)
+        answer, body = await _https_get(context, url)
         if answer.status == 200:
             return body
         location = next((v for name, v in answer.headers if name.lower() == "location"), "")
@@ -201,14 +204,14 @@ async def fetch(context: ssl.SSLContext, url: str) -> bytes:
     raise UnavailableError(f"{url}: stopped after {_MAX_REQUESTS} redirects")
 
 
-async def _get(context: ssl.SSLContext, url: str) -> tuple[Answer, bytes]:
+async def _https_get(context: ssl.SSLContext, url: str) -> tuple[ClientResponse, bytes]:
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
         raise ValueError(f"{url!r} is not an https URL")
     streams = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=context)
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     headers = [("Host", parts.netloc), ("User-Agent", "wherry-apiserver"), ("Connection", "close")]
-    answer = await exchange(Connection(*streams), "GET", target, headers)
+    answer = await send_request(ClientConnection(*streams), "GET", target, headers)
     body = b""
     async with aclosing(answer.body()) as pieces:
         async for piece in pieces:

@@ -10,7 +10,7 @@ IDLE_S: Final = 120.0
 V = TypeVar("V")
 
 
-class Recent(Generic[V]):
+class CredentialCache(Generic[V]):
     """An LRU cache keyed by a credential's digest, so that no credential is kept in memory."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
@@ -36,6 +36,6 @@ class Recent(Generic[V]):
         while len(values) > _REMEMBERED or next(iter(values.values()))[0] < now - IDLE_S:
             values.popitem(last=False)
 
-    def forget(self, digest: bytes) -> None:
+    def evict(self, digest: bytes) -> None:
         """Remove the cache entry for `digest`, if there is one."""
         self._values.pop(digest, None)

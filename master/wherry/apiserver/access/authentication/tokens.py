@@ -28,8 +28,8 @@ from jwt.algorithms import ECAlgorithm
 
 from wherry.api import secret_token
 from wherry.api.errors import ConfigError
-from wherry.apiserver.bodies.unicode import repaired_json
-from wherry.pki.bundle import entries
+from wherry.apiserver.bodies.unicode import repair_json_unicode
+from wherry.pki.bundle import split_pem_bundle
 
 ALGORITHM = "ES256"
 DEFAULT_ISSUER = "https://kubernetes.default.svc.cluster.local"
@@ -62,7 +62,7 @@ class BoundObject:
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class TokenIdentity:
     """The ServiceAccount, audiences, expiry and bound objects that a verified token names."""
 
     namespace: str
@@ -91,8 +91,8 @@ class TokenIssuer:
     def __init__(self, config: TokenConfig) -> None:
         if config.signing_key is None:
             raise ConfigError("no key to sign ServiceAccount tokens with")
-        pems = [pem for pem in entries(config.signing_key) if b"PRIVATE KEY-----" in pem]
-        keys = [_load(pem) for pem in pems or [config.signing_key]]
+        pems = [pem for pem in split_pem_bundle(config.signing_key) if b"PRIVATE KEY-----" in pem]
+        keys = [_load_private_key(pem) for pem in pems or [config.signing_key]]
         self._config = config
         self._private = keys[0]
         self._public = {_key_id(key.public_key()): key.public_key() for key in keys}
@@ -148,11 +148,11 @@ class TokenIssuer:
         return jwt.encode(claims, self._private, algorithm=ALGORITHM, headers={"kid": self._key_id})
 
     @property
-    def url(self) -> str:
+    def issuer_url(self) -> str:
         """Return the issuer (`iss`), the URL under which OIDC discovery is expected."""
         return self._config.issuer
 
-    def configuration(self, address: str) -> dict[str, Any]:
+    def openid_configuration(self, address: str) -> dict[str, Any]:
         """Return `/.well-known/openid-configuration`; `address` is the API server's `host:port`."""
         return {
             "issuer": self._config.issuer,
@@ -162,31 +162,35 @@ class TokenIssuer:
             "id_token_signing_alg_values_supported": [ALGORITHM],
         }
 
-    def keys(self) -> dict[str, Any]:
+    def json_web_key_set(self) -> dict[str, Any]:
         """Return the JSON Web Key Set with the public keys that verify ServiceAccount tokens."""
         jwks = {kid: ECAlgorithm.to_jwk(key, as_dict=True) for kid, key in self._public.items()}
         return {"keys": [{"use": "sig", "kid": k, "alg": ALGORITHM, **j} for k, j in jwks.items()]}
 
-    def verify(self, token: str, *, now: float, audiences: Sequence[str] = ()) -> Identity:
+    def verify(self, token: str, *, now: float, audiences: Sequence[str] = ()) -> TokenIdentity:
         """Verify a ServiceAccount token, and return the identity in its claims.
 
         Raises:
             InvalidTokenError: the signature, the issuer, the audience or the time is wrong.
         """
         try:
-            in_secret = issuer_of(token) == secret_token.ISSUER != self._config.issuer
-            key = self._key_of(token)
-            who = self._of_secret(token, key) if in_secret else self._requested(token, key, now)
+            in_secret = unverified_issuer(token) == secret_token.ISSUER != self._config.issuer
+            key = self._verification_key(token)
+            who = (
+                self._verify_secret_token(token, key)
+                if in_secret
+                else self._verify_bound_token(token, key, now)
+            )
         except (jwt.InvalidTokenError, msgspec.DecodeError) as error:
             raise InvalidTokenError(str(error)) from error
         wanted = audiences or self._config.audiences
         if not set(wanted) & set(who.audiences):
-            made, asked = quoted(who.audiences), quoted(wanted)
+            made, asked = format_go_strings(who.audiences), format_go_strings(wanted)
             why = f"token audiences {made} is invalid for the target audiences {asked}"
             raise InvalidTokenError(why)
         return who
 
-    def _key_of(self, token: str) -> ec.EllipticCurvePublicKey:
+    def _verification_key(self, token: str) -> ec.EllipticCurvePublicKey:
         """Return the public key that verifies the token's signature, or else the last key.
 
         The keys are tried in turn, because a token stored in a Secret has no `kid` header.
@@ -198,10 +202,10 @@ class TokenIssuer:
                 return key
         return last
 
-    def _of_secret(self, token: str, key: ec.EllipticCurvePublicKey) -> Identity:
+    def _verify_secret_token(self, token: str, key: ec.EllipticCurvePublicKey) -> TokenIdentity:
         payload = jwt.api_jws.decode(token, key, [ALGORITHM])
         claims = msgspec.json.decode(payload, type=secret_token.SecretClaims)
-        return Identity(
+        return TokenIdentity(
             claims.namespace,
             claims.account,
             claims.account_uid,
@@ -211,7 +215,9 @@ class TokenIssuer:
             secret=claims.secret,
         )
 
-    def _requested(self, token: str, key: ec.EllipticCurvePublicKey, now: float) -> Identity:
+    def _verify_bound_token(
+        self, token: str, key: ec.EllipticCurvePublicKey, now: float
+    ) -> TokenIdentity:
         claims = jwt.decode(
             token,
             key,
@@ -230,10 +236,10 @@ class TokenIssuer:
             raise InvalidTokenError("service account token has expired")
         if now + _LEEWAY_S < claims.get("nbf", 0):
             raise InvalidTokenError("service account token is not valid yet")
-        return _identity(claims)
+        return _identity_from_claims(claims)
 
 
-def _load(pem: bytes) -> ec.EllipticCurvePrivateKey:
+def _load_private_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     try:
         key = load_pem_private_key(pem, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
@@ -250,28 +256,30 @@ def _key_id(key: ec.EllipticCurvePublicKey) -> str:
     return hashlib.sha256(der).hexdigest()[:32]
 
 
-def issuer_of(token: str) -> str:
+def unverified_issuer(token: str) -> str:
     """Return the unverified issuer of a JSON web token; "" if the token cannot be read."""
     try:
-        issuer = orjson.loads(repaired_json(urlsafe_b64decode(token.split(".")[1] + "==")))["iss"]
+        issuer = orjson.loads(repair_json_unicode(urlsafe_b64decode(token.split(".")[1] + "==")))[
+            "iss"
+        ]
     except (ValueError, LookupError, TypeError):
         return ""
     return issuer if isinstance(issuer, str) else ""
 
 
-def quoted(texts: Sequence[str]) -> str:
+def format_go_strings(texts: Sequence[str]) -> str:
     """Format strings as Go's `%q` formats a slice: `["a" "b"]`."""
     return f"[{' '.join(json.dumps(text) for text in texts)}]"
 
 
-def _identity(claims: dict[str, Any]) -> Identity:
+def _identity_from_claims(claims: dict[str, Any]) -> TokenIdentity:
     about: Any = claims.get("kubernetes.io")
     try:
         account = about["serviceaccount"]
-        named = [_bound(kind, about) for kind in ("Pod", "Secret", "Node")]
+        named = [_bound_object(kind, about) for kind in ("Pod", "Secret", "Node")]
         found = [of for of in named if of is not None]
         bound = found[0] if found else None
-        return Identity(
+        return TokenIdentity(
             about["namespace"],
             account["name"],
             account["uid"],
@@ -285,6 +293,6 @@ def _identity(claims: dict[str, Any]) -> Identity:
         raise InvalidTokenError("the token is not for a ServiceAccount") from error
 
 
-def _bound(kind: str, about: Any) -> BoundObject | None:
+def _bound_object(kind: str, about: Any) -> BoundObject | None:
     of = about.get(kind.lower())
     return None if of is None else BoundObject(kind, of["name"], of.get("uid", ""))

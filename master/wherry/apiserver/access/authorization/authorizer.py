@@ -19,13 +19,13 @@ import orjson
 from wherry.api import kinds
 from wherry.apiserver.access.authorization import node
 from wherry.apiserver.access.authorization.node_graph import NodeGraph
-from wherry.apiserver.access.authorization.rbac import Rbac
-from wherry.apiserver.access.authorization.rule import Rule
-from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision
+from wherry.apiserver.access.authorization.rbac import RbacAuthorizer
+from wherry.apiserver.access.authorization.rule import PolicyRule
+from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, AuthorizationDecision
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.cursor import Cursor
-from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.cache.cursor import ChangeCursor
+from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.pki.node import BOOTSTRAPPERS, MASTERS
@@ -39,42 +39,48 @@ class Authorizer:
 
     def __init__(self, caches: Mapping[Resource, WatchCache]) -> None:
         self._graph = NodeGraph(caches)
-        self._rbac = Rbac()
-        self._cursors = [_follow(caches[BUILT_IN[kind]], self._rbac) for kind in RBAC_KINDS]
+        self._rbac = RbacAuthorizer()
+        self._cursors = [
+            _rbac_sync_cursor(caches[BUILT_IN[kind]], self._rbac) for kind in RBAC_KINDS
+        ]
 
-    def decide(self, user: User, attributes: Attributes) -> Decision:
+    def authorize(self, user: User, attributes: RequestAttributes) -> AuthorizationDecision:
         """Decide whether `user` may make the request that `attributes` describes."""
-        if MASTERS in user.groups or _is_own_token(user, attributes):
+        if MASTERS in user.groups or _is_own_bootstrap_token(user, attributes):
             return ALLOWED
-        name = node.node_of(user)
-        first = node.decide(name, attributes, self._graph.related) if name else NO_OPINION
+        name = node.node_name_of_user(user)
+        first = (
+            node.authorize_node(name, attributes, self._graph.belongs_to_node)
+            if name
+            else NO_OPINION
+        )
         if first.allowed:
             return first
-        second = self._current().decide(user, attributes)
+        second = self._up_to_date_rbac().authorize(user, attributes)
         return second if second.allowed or not first.reason else first
 
-    def rules(self, user: User, namespace: str) -> tuple[list[Any], list[Any]]:
+    def rules_for_user(self, user: User, namespace: str) -> tuple[list[Any], list[Any]]:
         """Return resourceRules and nonResourceRules, as SelfSubjectRulesReview lists them."""
         return (
-            [rule.to_dict() for rule in self.held(user, namespace) if not rule.paths],
-            [rule.to_dict() for rule in self.held(user, "") if rule.paths],
+            [rule.to_dict() for rule in self.rbac_rules_held(user, namespace) if not rule.paths],
+            [rule.to_dict() for rule in self.rbac_rules_held(user, "") if rule.paths],
         )
 
-    def held(self, user: User, namespace: str) -> list[Rule]:
+    def rbac_rules_held(self, user: User, namespace: str) -> list[PolicyRule]:
         """Return the user's RBAC rules in `namespace`; with "" only the cluster-wide rules."""
-        return self._current().rules(user, namespace)
+        return self._up_to_date_rbac().rules_for_user(user, namespace)
 
-    def _current(self) -> Rbac:
+    def _up_to_date_rbac(self) -> RbacAuthorizer:
         for cursor in self._cursors:
             cursor.advance()
         return self._rbac
 
 
-def _follow(cache: WatchCache, rbac: Rbac) -> Cursor:
+def _rbac_sync_cursor(cache: WatchCache, rbac: RbacAuthorizer) -> ChangeCursor:
     """Return a cursor that copies changes of the roles or bindings in `cache` into `rbac`."""
-    added: dict[bytes, Entry] = {}
+    added: dict[bytes, CacheEntry] = {}
 
-    def apply(old: Entry | None, new: Entry | None) -> None:
+    def apply_change(old: CacheEntry | None, new: CacheEntry | None) -> None:
         if old is not None and added.pop(old.key, None) is not None:
             rbac.remove(orjson.loads(old.object))
         if new is None:
@@ -89,13 +95,13 @@ def _follow(cache: WatchCache, rbac: Rbac) -> Cursor:
 
     def clear() -> None:
         for entry in list(added.values()):
-            apply(entry, None)
+            apply_change(entry, None)
 
-    return Cursor(cache, apply, clear)
+    return ChangeCursor(cache, apply_change, clear)
 
 
-def _is_own_token(user: User, asked: Attributes) -> bool:
+def _is_own_bootstrap_token(user: User, asked: RequestAttributes) -> bool:
     if BOOTSTRAPPERS not in user.groups or not user.name.startswith("system:bootstrap:"):
         return False
     name = f"bootstrap-token-{user.name.rpartition(':')[2]}"
-    return asked == Attributes("get", "", asked.version, "secrets", "", "kube-system", name)
+    return asked == RequestAttributes("get", "", asked.version, "secrets", "", "kube-system", name)

@@ -13,7 +13,7 @@ from typing import Final
 import orjson
 
 from wherry.api import Object
-from wherry.apiserver.access.authorization.rule import Rule
+from wherry.apiserver.access.authorization.rule import PolicyRule
 from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
@@ -25,50 +25,53 @@ _SYSTEM: Final = "kube-system"
 _CONTROLLER: Final = "system:controller:"
 
 
-def _user(name: str) -> Object:
+def _user_subject(name: str) -> Object:
     return {"kind": "User", "apiGroup": GROUP, "name": name}
 
 
-def _group(name: str) -> Object:
+def _group_subject(name: str) -> Object:
     return {"kind": "Group", "apiGroup": GROUP, "name": name}
 
 
-def _account(name: str) -> Object:
+def _service_account_subject(name: str) -> Object:
     return {"kind": "ServiceAccount", "name": name, "namespace": _SYSTEM}
 
 
-def _rule(verbs: str, resource: str, *names: str) -> Object:
+def _policy_rule(verbs: str, resource: str, *names: str) -> Object:
     """Return an RBAC rule; `verbs` are separated by spaces, and `names` are `resourceNames`.
 
     `resource` is written as for kubectl: `leases.coordination.k8s.io`.
     """
     plural, _, group = resource.partition(".")
-    return Rule(tuple(verbs.split()), (group,), (plural,), names).to_dict()
+    return PolicyRule(tuple(verbs.split()), (group,), (plural,), names).to_dict()
 
 
-_MANAGER: Final = _user("system:kube-controller-manager")
-_SCHEDULER: Final = _user("system:kube-scheduler")
-_AUTHENTICATED: Final = _group("system:authenticated")
-_EVERYBODY: Final = [_AUTHENTICATED, _group("system:unauthenticated")]
+_MANAGER: Final = _user_subject("system:kube-controller-manager")
+_SCHEDULER: Final = _user_subject("system:kube-scheduler")
+_AUTHENTICATED: Final = _group_subject("system:authenticated")
+_EVERYBODY: Final = [_AUTHENTICATED, _group_subject("system:unauthenticated")]
 
 _SUBJECTS: Final[dict[str, list[Object]]] = {
-    "cluster-admin": [_group(MASTERS)],
+    "cluster-admin": [_group_subject(MASTERS)],
     "system:basic-user": [_AUTHENTICATED],
     "system:discovery": [_AUTHENTICATED],
     "system:kube-controller-manager": [_MANAGER],
-    "system:kube-dns": [_account("kube-dns")],
+    "system:kube-dns": [_service_account_subject("kube-dns")],
     "system:kube-scheduler": [_SCHEDULER],
-    "system:monitoring": [_group("system:monitoring")],
+    "system:monitoring": [_group_subject("system:monitoring")],
     "system:node": [],
-    "system:node-proxier": [_user(HELPERS["proxy"].user)],
+    "system:node-proxier": [_user_subject(HELPERS["proxy"].user)],
     "system:public-info-viewer": _EVERYBODY,
-    "system:service-account-issuer-discovery": [_group("system:serviceaccounts")],
+    "system:service-account-issuer-discovery": [_group_subject("system:serviceaccounts")],
     "system:volume-scheduler": [_SCHEDULER],
     "system::leader-locking-kube-controller-manager": [
         _MANAGER,
-        _account("kube-controller-manager"),
+        _service_account_subject("kube-controller-manager"),
     ],
-    "system::leader-locking-kube-scheduler": [_SCHEDULER, _account("kube-scheduler")],
+    "system::leader-locking-kube-scheduler": [
+        _SCHEDULER,
+        _service_account_subject("kube-scheduler"),
+    ],
 }
 """The subjects of each default role's binding, by the role's name."""
 
@@ -78,128 +81,140 @@ _OTHER_BINDINGS: Final = (
         "extension-apiserver-authentication-reader",
         [_MANAGER, _SCHEDULER],
     ),
-    ("wherry:node-bootstrapper", "system:node-bootstrapper", [_group(BOOTSTRAPPERS)]),
-    ("wherry:hollow-nodes", "system:node", [_user(HOLLOW_NODES)]),
+    ("wherry:node-bootstrapper", "system:node-bootstrapper", [_group_subject(BOOTSTRAPPERS)]),
+    ("wherry:hollow-nodes", "system:node", [_user_subject(HOLLOW_NODES)]),
     # The directory `manifests` is the administrator's, and may hold any object.
-    ("wherry:deploy-controller", "cluster-admin", [_account("deploy-controller")]),
+    ("wherry:deploy-controller", "cluster-admin", [_service_account_subject("deploy-controller")]),
 )
 
 _CONTROLLERS_ALSO: Final = {
     "certificate-controller": [
-        _rule("approve sign", "signers.certificates.k8s.io", SIGNER),
-        _rule("get", "nodes"),
-        _rule("list watch delete", "podcertificaterequests.certificates.k8s.io"),
+        _policy_rule("approve sign", "signers.certificates.k8s.io", SIGNER),
+        _policy_rule("get", "nodes"),
+        _policy_rule("list watch delete", "podcertificaterequests.certificates.k8s.io"),
     ],
     # Reads a node's Lease past the cache before it declares the node lost.
-    "node-controller": [_rule("get", "leases.coordination.k8s.io")],
+    "node-controller": [_policy_rule("get", "leases.coordination.k8s.io")],
     # After a create without an answer, a controller lists to see whether it happened.
-    "root-ca-cert-publisher": [_rule("list", "configmaps")],
-    "service-account-controller": [_rule("list", "serviceaccounts")],
+    "root-ca-cert-publisher": [_policy_rule("list", "configmaps")],
+    "service-account-controller": [_policy_rule("list", "serviceaccounts")],
     # Reads the addresses in use from the Services; upstream's reads IPAddress objects.
-    "service-cidrs-controller": [_rule("list", "services")],
+    "service-cidrs-controller": [_policy_rule("list", "services")],
     # Reads schemas from the definitions; upstream's reads the OpenAPI documents.
     "validatingadmissionpolicy-status-controller": [
-        _rule("get", "customresourcedefinitions.apiextensions.k8s.io")
+        _policy_rule("get", "customresourcedefinitions.apiextensions.k8s.io")
     ],
 }
 
 _PROVISIONS: Final = (
-    _rule("get list create patch delete", "persistentvolumes"),
-    _rule("get patch", "persistentvolumeclaims"),
-    _rule("patch", "persistentvolumeclaims/status"),
+    _policy_rule("get list create patch delete", "persistentvolumes"),
+    _policy_rule("get patch", "persistentvolumeclaims"),
+    _policy_rule("patch", "persistentvolumeclaims/status"),
 )
 
 _OWN_ROLES: Final = {
     "system:cluster-trust-bundle-discovery": (
-        [_group("system:serviceaccounts")],
-        [_rule("get list watch", "clustertrustbundles.certificates.k8s.io")],
+        [_group_subject("system:serviceaccounts")],
+        [_policy_rule("get list watch", "clustertrustbundles.certificates.k8s.io")],
     ),
     "wherry:local-path-provisioner": (
-        [_account("local-path-provisioner")],
+        [_service_account_subject("local-path-provisioner")],
         [
             *_PROVISIONS,
-            _rule("get patch", "nodes"),
-            _rule("list create", "storageclasses.storage.k8s.io"),
+            _policy_rule("get patch", "nodes"),
+            _policy_rule("list create", "storageclasses.storage.k8s.io"),
         ],
     ),
     "wherry:volume-hold-controller": (
-        [_account("volume-hold-controller")],
-        [_rule("get patch", "persistentvolumes"), _rule("get patch", "persistentvolumeclaims")],
+        [_service_account_subject("volume-hold-controller")],
+        [
+            _policy_rule("get patch", "persistentvolumes"),
+            _policy_rule("get patch", "persistentvolumeclaims"),
+        ],
     ),
     "wherry:namespace-fence-controller": (
-        [_account("namespace-fence-controller")],
+        [_service_account_subject("namespace-fence-controller")],
         [
-            _rule("get", "namespaces"),
-            *(_rule("list create delete", each) for each in ("limitranges", "resourcequotas")),
+            _policy_rule("get", "namespaces"),
+            *(
+                _policy_rule("list create delete", each)
+                for each in ("limitranges", "resourcequotas")
+            ),
         ],
     ),
     "wherry:csi-controller": (
-        [_account("csi-controller")],
+        [_service_account_subject("csi-controller")],
         [
             *_PROVISIONS,
-            _rule("get", "secrets"),
-            _rule("patch", "volumeattachments.storage.k8s.io"),
-            _rule("patch", "volumeattachments/status.storage.k8s.io"),
+            _policy_rule("get", "secrets"),
+            _policy_rule("patch", "volumeattachments.storage.k8s.io"),
+            _policy_rule("patch", "volumeattachments/status.storage.k8s.io"),
         ],
     ),
     OVERLAY_ROLE: (
-        [_user(HELPERS["overlay"].user)],
+        [_user_subject(HELPERS["overlay"].user)],
         [
-            _rule("get list watch patch", "nodes"),  # NodeRestriction leaves it spec.podCIDR
-            _rule("get list watch", "networkconfigs.wherry.io"),
-            _rule("get list watch create update patch delete", "subnetleases.wherry.io"),
-            _rule("create patch", "events"),
+            _policy_rule("get list watch patch", "nodes"),  # NodeRestriction leaves it spec.podCIDR
+            _policy_rule("get list watch", "networkconfigs.wherry.io"),
+            _policy_rule("get list watch create update patch delete", "subnetleases.wherry.io"),
+            _policy_rule("create patch", "events"),
         ],
     ),
     # The overlay with the node's certificate, which NodeRestriction holds to its own lease.
     "wherry:node-network": (
-        [_group(NODES)],
+        [_group_subject(NODES)],
         [
-            _rule("get", "servicecidrs.networking.k8s.io"),
-            _rule("get list watch", "networkconfigs.wherry.io"),
-            _rule("list watch create patch delete", "subnetleases.wherry.io"),
+            _policy_rule("get", "servicecidrs.networking.k8s.io"),
+            _policy_rule("get list watch", "networkconfigs.wherry.io"),
+            _policy_rule("list watch create patch delete", "subnetleases.wherry.io"),
         ],
     ),
     "wherry:network-policy": (
-        [_user(HELPERS["proxy"].user)],
+        [_user_subject(HELPERS["proxy"].user)],
         [
-            _rule("list watch", r)
+            _policy_rule("list watch", r)
             for r in ("networkpolicies.networking.k8s.io", "namespaces", "pods")
         ],
     ),
     "wherry:dns": (
-        [_user(HELPERS["dns"].user)],
-        [_rule("list watch", "services"), _rule("list watch", "endpointslices.discovery.k8s.io")],
+        [_user_subject(HELPERS["dns"].user)],
+        [
+            _policy_rule("list watch", "services"),
+            _policy_rule("list watch", "endpointslices.discovery.k8s.io"),
+        ],
     ),
     "kube-system/wherry:dns-settings": (
-        [_user(HELPERS["dns"].user)],
+        [_user_subject(HELPERS["dns"].user)],
         [
-            _rule("list watch", "configmaps", "kube-dns", "coredns-custom"),
-            _rule("create patch", "events"),
+            _policy_rule("list watch", "configmaps", "kube-dns", "coredns-custom"),
+            _policy_rule("create patch", "events"),
         ],
     ),
     # The token controller runs as the manager itself, and patches where upstream's updates.
-    "wherry:token-controller": ([_MANAGER], [_rule("patch", "secrets")]),
+    "wherry:token-controller": ([_MANAGER], [_policy_rule("patch", "secrets")]),
     "kube-system/wherry:impersonate-controllers": (
         [_MANAGER],
-        [_rule("impersonate", "serviceaccounts")],
+        [_policy_rule("impersonate", "serviceaccounts")],
     ),
     f"{NAMES_NAMESPACE}/wherry:apiserver-names": (
-        [_account("certificate-controller")],
-        [_rule("get", "configmaps", NAMES_CONFIG_MAP)],
+        [_service_account_subject("certificate-controller")],
+        [_policy_rule("get", "configmaps", NAMES_CONFIG_MAP)],
     ),
     # A node follows the addresses of the masters.
     "default/wherry:apiserver-endpoints": (
-        [_group(NODES)],
-        [_rule("list watch", "endpoints", "kubernetes")],
+        [_group_subject(NODES)],
+        [_policy_rule("list watch", "endpoints", "kubernetes")],
     ),
     # As with kubeadm, a joining machine reads the authority, and checks that its name is free.
-    "kube-public/wherry:cluster-info": (_EVERYBODY, [_rule("get", "configmaps", "cluster-info")]),
-    "wherry:get-nodes": ([_group(BOOTSTRAPPERS)], [_rule("get", "nodes")]),
+    "kube-public/wherry:cluster-info": (
+        _EVERYBODY,
+        [_policy_rule("get", "configmaps", "cluster-info")],
+    ),
+    "wherry:get-nodes": ([_group_subject(BOOTSTRAPPERS)], [_policy_rule("get", "nodes")]),
     # For `creates` of hollow rules. As every node at once, the user can read all Secrets anyway.
     "wherry:hollow-rules": (
-        [_user(HOLLOW_NODES)],
-        [_rule("create", "configmaps"), _rule("create", "secrets")],
+        [_user_subject(HOLLOW_NODES)],
+        [_policy_rule("create", "configmaps"), _policy_rule("create", "secrets")],
     ),
 }
 """The subjects and rules of Wherry's own default roles, by `name` or `namespace/name`."""
@@ -209,25 +224,31 @@ _METRICS_READERS: Final = ("system:aggregated-metrics-reader", "wherry:metrics-r
 metrics-server's role, and so is deleted with that program's manifest."""
 
 
-def default_objects() -> Iterator[Object]:
+def default_roles_and_bindings() -> Iterator[Object]:
     """Yield all default roles and bindings."""
-    for role in _load("cluster.json"):
-        yield from _bound(role, _SUBJECTS.get(role["metadata"]["name"]))
-    for role in _load("controllers.json"):
+    for role in _load_roles("cluster.json"):
+        yield from _role_with_binding(role, _SUBJECTS.get(role["metadata"]["name"]))
+    for role in _load_roles("controllers.json"):
         account = role["metadata"]["name"].removeprefix(_CONTROLLER)
         for rule in role["rules"]:
             if "update" in rule["verbs"]:  # Wherry's controllers write by merge patches
                 rule["verbs"] = sorted({*rule["verbs"], "patch"})
         role["rules"] += _CONTROLLERS_ALSO.get(account, ())
-        yield from _bound(role, [_account(account)])
+        yield from _role_with_binding(role, [_service_account_subject(account)])
     for key, (subjects, rules) in _OWN_ROLES.items():
-        yield from _bound({"metadata": _metadata(key), "rules": rules}, subjects)
+        yield from _role_with_binding(
+            {"metadata": _metadata_from_key(key), "rules": rules}, subjects
+        )
     for name in _METRICS_READERS:
         labels = {f"{GROUP}/aggregate-to-{role}": "true" for role in ("view", "edit", "admin")}
-        reads = [_rule("get list watch", f"{each}.metrics.k8s.io") for each in ("pods", "nodes")]
-        yield from _bound({"metadata": {"name": name, "labels": labels}, "rules": reads}, None)
+        reads = [
+            _policy_rule("get list watch", f"{each}.metrics.k8s.io") for each in ("pods", "nodes")
+        ]
+        yield from _role_with_binding(
+            {"metadata": {"name": name, "labels": labels}, "rules": reads}, None
+        )
     for key, name, subjects in _OTHER_BINDINGS:
-        yield _binding(_metadata(key), name, subjects)
+        yield _build_binding(_metadata_from_key(key), name, subjects)
 
 
 def upgrade_binding(accounts: Iterable[str]) -> Object:
@@ -236,41 +257,44 @@ def upgrade_binding(accounts: Iterable[str]) -> Object:
     The subjects are the controller manager and the ServiceAccounts `accounts` of kube-system. The
     accounts are listed one by one, because their group also includes `default` and the controllers.
     """
-    subjects = [_MANAGER, *(_account(name) for name in accounts if name != "default")]
-    return _binding({"name": UPGRADE_BINDING}, "cluster-admin", subjects)
+    subjects = [
+        _MANAGER,
+        *(_service_account_subject(name) for name in accounts if name != "default"),
+    ]
+    return _build_binding({"name": UPGRADE_BINDING}, "cluster-admin", subjects)
 
 
-def _load(name: str) -> list[Object]:
+def _load_roles(name: str) -> list[Object]:
     roles: list[Object] = orjson.loads((files(__package__) / "roles" / name).read_bytes())
     return roles
 
 
-def _metadata(key: str) -> Object:
+def _metadata_from_key(key: str) -> Object:
     namespace, _, name = key.rpartition("/")
     return {"name": name, "namespace": namespace} if namespace else {"name": name}
 
 
-def _bound(role: Object, subjects: list[Object] | None) -> Iterator[Object]:
-    yield _completed(role, "Role")
+def _role_with_binding(role: Object, subjects: list[Object] | None) -> Iterator[Object]:
+    yield _with_bootstrap_metadata(role, "Role")
     if subjects is not None:
-        yield _binding(role["metadata"], role["metadata"]["name"], subjects)
+        yield _build_binding(role["metadata"], role["metadata"]["name"], subjects)
 
 
-def _binding(meta: Object, role: str, subjects: list[Object]) -> Object:
-    ref = {"apiGroup": GROUP, "kind": _scoped(meta, "Role"), "name": role}
+def _build_binding(meta: Object, role: str, subjects: list[Object]) -> Object:
+    ref = {"apiGroup": GROUP, "kind": _scoped_kind_name(meta, "Role"), "name": role}
     binding = {"metadata": meta, **({"subjects": subjects} if subjects else {}), "roleRef": ref}
-    return _completed(binding, "RoleBinding")
+    return _with_bootstrap_metadata(binding, "RoleBinding")
 
 
-def _completed(obj: Object, kind: str) -> Object:
+def _with_bootstrap_metadata(obj: Object, kind: str) -> Object:
     meta = obj["metadata"]
     labels = {"kubernetes.io/bootstrapping": "rbac-defaults", **meta.get("labels", {})}
     return obj | {
         "metadata": {**meta, "labels": labels, "annotations": {AUTOUPDATE: "true"}},
         "apiVersion": f"{GROUP}/v1",
-        "kind": _scoped(meta, kind),
+        "kind": _scoped_kind_name(meta, kind),
     }
 
 
-def _scoped(meta: Object, kind: str) -> str:
+def _scoped_kind_name(meta: Object, kind: str) -> str:
     return kind if "namespace" in meta else f"Cluster{kind}"

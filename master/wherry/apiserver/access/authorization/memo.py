@@ -3,26 +3,26 @@
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import RequestAttributes, User
 
 T = TypeVar("T")
 _MAX_ANSWERS: Final = 4096
 _LONGEST_QUESTION: Final = 4096
 
 
-class Memo(Generic[T]):
+class DecisionCache(Generic[T]):
     """A bounded cache of the results of `compute(user, attributes)`.
 
     `compute` must not read the request's object name, API version or field selector, which are not
     in the cache key.
     """
 
-    def __init__(self, compute: Callable[[User, Attributes], T]) -> None:
+    def __init__(self, compute: Callable[[User, RequestAttributes], T]) -> None:
         self._compute = compute
         self._answers: dict[tuple[object, ...], T] = {}
         self.clear = self._answers.clear
 
-    def get(self, user: User, asked: Attributes) -> T:
+    def get(self, user: User, asked: RequestAttributes) -> T:
         """Return the cached result for this user and request, computing it at first use."""
         question = (
             user.name,

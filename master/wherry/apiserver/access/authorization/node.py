@@ -11,8 +11,13 @@ from collections.abc import Callable
 from typing import Final
 
 from wherry.apiserver.access.authorization.references import Reference
-from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision, required_value
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.gate import (
+    ALLOWED,
+    NO_OPINION,
+    AuthorizationDecision,
+    required_field_value,
+)
+from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.pki.node import NODE_PREFIX, NODES
 
 Related = Callable[[str, Reference], bool]
@@ -68,13 +73,13 @@ _SELECTED_BY_NODE: Final[_Verbs] = {
 }
 
 
-def node_of(user: User) -> str:
+def node_name_of_user(user: User) -> str:
     """Return NAME for the user `system:node:NAME` in the group system:nodes, else ""."""
     is_node = NODES in user.groups and user.name.startswith(NODE_PREFIX)
     return user.name.removeprefix(NODE_PREFIX) if is_node else ""
 
 
-def decide(node: str, asked: Attributes, related: Related) -> Decision:
+def authorize_node(node: str, asked: RequestAttributes, related: Related) -> AuthorizationDecision:
     """Decide whether the agent of `node` may make the request."""
     what = (asked.group, asked.resource, asked.subresource)
     if asked.verb in _ON_ANY.get(what, ()):
@@ -82,11 +87,11 @@ def decide(node: str, asked: Attributes, related: Related) -> Decision:
     if asked.verb in _ON_RELATED.get(what, ()):
         why = _why_unrelated(node, asked, related)
     elif what == ("coordination.k8s.io", "leases", ""):
-        why = _why_not_lease(node, asked)
+        why = _why_lease_denied(node, asked)
     elif what == ("storage.k8s.io", "csinodes", "") and asked.verb in ("get", "delete", *_CHANGE):
         why = "" if asked.name == node else OWN_CSI_NODE
     elif asked.verb in _SELECTED_BY_NODE.get(what, ()):
-        own = required_value(asked.fields, "spec.nodeName") == node
+        own = required_field_value(asked.fields, "spec.nodeName") == node
         verbs = "/".join(_SELECTED_BY_NODE[what])
         why = "" if own else f"can only {verbs} {asked.resource} with nodeName field selector"
     elif what == ("", "nodes", "") and asked.verb in _READ:
@@ -95,11 +100,11 @@ def decide(node: str, asked: Attributes, related: Related) -> Decision:
         why = "" if asked.name == node else other
     else:
         return NO_OPINION
-    return Decision(allowed=not why, reason=why)
+    return AuthorizationDecision(allowed=not why, reason=why)
 
 
-def _why_unrelated(node: str, asked: Attributes, related: Related) -> str:
-    if asked.resource == "pods" and required_value(asked.fields, "spec.nodeName") == node:
+def _why_unrelated(node: str, asked: RequestAttributes, related: Related) -> str:
+    if asked.resource == "pods" and required_field_value(asked.fields, "spec.nodeName") == node:
         return ""
     if asked.resource in ("configmaps", "secrets") and not asked.namespace:
         return "can only read namespaced object of this type"
@@ -112,7 +117,7 @@ def _why_unrelated(node: str, asked: Attributes, related: Related) -> str:
     return f"no relationship found between node '{node}' and this object"
 
 
-def _why_not_lease(node: str, asked: Attributes) -> str:
+def _why_lease_denied(node: str, asked: RequestAttributes) -> str:
     if asked.verb not in ("get", "create", "delete", *_CHANGE):
         return "can only get, create, update, patch, or delete a node lease"
     if asked.namespace != _LEASES:

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from wherry.api import Object
-from wherry.apiserver.access.authorization.memo import Memo
-from wherry.apiserver.access.authorization.rule import Rule, rules_of
-from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.access.authorization.memo import DecisionCache
+from wherry.apiserver.access.authorization.rule import PolicyRule, parse_role_rules
+from wherry.apiserver.access.gate import AuthorizationDecision
+from wherry.apiserver.verbs import RequestAttributes, User
 
 _Key = tuple[str, str]
 """Namespace and name; a ClusterRole and a ClusterRoleBinding have the namespace ""."""
@@ -25,44 +25,44 @@ _Subject = tuple[str, str, str]
 
 class _Grant(NamedTuple):
     role: _Key
-    decision: Decision
+    decision: AuthorizationDecision
 
 
-class _Answer(NamedTuple):
-    by_name: dict[str, Decision]
-    otherwise: Decision
+class _DecisionsByName(NamedTuple):
+    by_name: dict[str, AuthorizationDecision]
+    otherwise: AuthorizationDecision
 
 
-class Rbac:
+class RbacAuthorizer:
     """The roles and bindings of a cluster, indexed by subject."""
 
     def __init__(self) -> None:
-        self._roles: dict[_Key, tuple[Rule, ...]] = {}
+        self._roles: dict[_Key, tuple[PolicyRule, ...]] = {}
         self._grants: dict[_Subject, dict[str, _Grant]] = {}
         """The granted roles, by subject and then by the name of the binding."""
-        self._answers = Memo(self._answer)
+        self._answers = DecisionCache(self._compute_decisions)
 
     def add(self, obj: Object) -> None:
         """Add a role or binding to the index, after `remove` of its old version."""
         self._answers.clear()
         if "roleRef" not in obj:
-            self._roles[_key(obj)] = rules_of(obj)
+            self._roles[_object_key(obj)] = parse_role_rules(obj)
             return
-        for subject, grant in _grants_of(obj).items():
+        for subject, grant in _grants_by_subject(obj).items():
             self._grants.setdefault(subject, {})[obj["metadata"]["name"]] = grant
 
     def remove(self, obj: Object) -> None:
         """Remove from the index a role or binding that was passed to `add`."""
         self._answers.clear()
         if "roleRef" not in obj:
-            del self._roles[_key(obj)]
+            del self._roles[_object_key(obj)]
             return
-        for subject in _grants_of(obj):
+        for subject in _grants_by_subject(obj):
             del self._grants[subject][obj["metadata"]["name"]]
             if not self._grants[subject]:
                 del self._grants[subject]
 
-    def decide(self, user: User, asked: Attributes) -> Decision:
+    def authorize(self, user: User, asked: RequestAttributes) -> AuthorizationDecision:
         """Decide by RBAC whether `user` may make the request `asked`.
 
         The decision's reason names the binding that allows the request, or the bound roles that do
@@ -71,38 +71,42 @@ class Rbac:
         answer = self._answers.get(user, asked)
         return answer.by_name.get(asked.name, answer.otherwise)
 
-    def rules(self, user: User, namespace: str) -> list[Rule]:
+    def rules_for_user(self, user: User, namespace: str) -> list[PolicyRule]:
         """Return the user's RBAC rules in `namespace`; with "" only the cluster-wide rules."""
-        roles = (self._roles.get(grant.role, ()) for grant in self._granted(user, namespace))
+        roles = (
+            self._roles.get(grant.role, ()) for grant in self._grants_for_user(user, namespace)
+        )
         return list(dict.fromkeys(rule for rules in roles for rule in rules))
 
-    def _answer(self, user: User, asked: Attributes) -> _Answer:
-        by_name: dict[str, Decision] = {}
+    def _compute_decisions(self, user: User, asked: RequestAttributes) -> _DecisionsByName:
+        by_name: dict[str, AuthorizationDecision] = {}
         missing: set[_Key] = set()
-        for role, decision in self._granted(user, asked.namespace):
+        for role, decision in self._grants_for_user(user, asked.namespace):
             if role not in self._roles:
                 missing.add(role)
             for rule in self._roles.get(role, ()):
-                if not rule.applies(asked):
+                if not rule.allows_request(asked):
                     continue
                 if asked.path or not rule.resource_names:
-                    return _Answer({}, decision)
+                    return _DecisionsByName({}, decision)
                 by_name |= dict.fromkeys(rule.resource_names, decision)
-        return _Answer(by_name, Decision(allowed=False, reason=_not_found(missing)))
+        return _DecisionsByName(
+            by_name, AuthorizationDecision(allowed=False, reason=_missing_roles_message(missing))
+        )
 
-    def _granted(self, user: User, namespace: str) -> Iterator[_Grant]:
+    def _grants_for_user(self, user: User, namespace: str) -> Iterator[_Grant]:
         subjects = [("User", user.name), *(("Group", group) for group in user.groups)]
         for scope in ("", namespace) if namespace else ("",):
             for kind, name in subjects:
                 yield from self._grants.get((scope, kind, name), {}).values()
 
 
-def _key(obj: Object) -> _Key:
+def _object_key(obj: Object) -> _Key:
     return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
 
 
-def _grants_of(binding: Object) -> dict[_Subject, _Grant]:
-    namespace, name = _key(binding)
+def _grants_by_subject(binding: Object) -> dict[_Subject, _Grant]:
+    namespace, name = _object_key(binding)
     ref = binding["roleRef"]
     role = (namespace if ref["kind"] == "Role" else "", ref["name"])
     by = f'RoleBinding "{name}/{namespace}"' if namespace else f'ClusterRoleBinding "{name}"'
@@ -113,12 +117,14 @@ def _grants_of(binding: Object) -> dict[_Subject, _Grant]:
         if kind == "ServiceAccount":
             home = subject.get("namespace") or namespace
             kind, who, shown = "User", f"system:serviceaccount:{home}:{who}", f"{who}/{home}"
-        decision = Decision(allowed=True, reason=f'{reason} to {subject["kind"]} "{shown}"')
+        decision = AuthorizationDecision(
+            allowed=True, reason=f'{reason} to {subject["kind"]} "{shown}"'
+        )
         grants[namespace, kind, who] = _Grant(role, decision)
     return grants
 
 
-def _not_found(roles: set[_Key]) -> str:
+def _missing_roles_message(roles: set[_Key]) -> str:
     each = [
         f'{"role" if namespace else "clusterrole"}.rbac.authorization.k8s.io "{name}" not found'
         for namespace, name in sorted(roles)

@@ -54,7 +54,7 @@ _VOLUME_SECRETS: Final = (
 )
 
 
-def of_pod(pod: Object) -> set[Reference]:
+def pod_references(pod: Object) -> set[Reference]:
     """Return (resource, namespace, name) of a pod and of each object that the pod refers to.
 
     The references of a mirror pod are left out, so that they give its node no access.
@@ -63,8 +63,8 @@ def of_pod(pod: Object) -> set[Reference]:
     found = {("pods", meta["name"])}
     if MIRROR not in meta.get("annotations", {}):
         for resource, paths in _NAMED_AT.items():
-            found |= {(resource, name) for path in paths for name in values_at(pod, path)}
-        ephemeral = (v["name"] for v in values_at(pod, "spec.volumes") if "ephemeral" in v)
+            found |= {(resource, name) for path in paths for name in values_at_path(pod, path)}
+        ephemeral = (v["name"] for v in values_at_path(pod, "spec.volumes") if "ephemeral" in v)
         found |= {(CLAIMS, f"{meta['name']}-{volume}") for volume in ephemeral}
     return {(resource, meta["namespace"], name) for resource, name in found}
 
@@ -78,11 +78,11 @@ def used_resources(pod: Object) -> set[str]:
         resource
         for table in (_NAMED_AT, _USED_AT)
         for resource, paths in table.items()
-        if any(value != "" for path in paths for value in values_at(pod, path))
+        if any(value != "" for path in paths for value in values_at_path(pod, path))
     }
 
 
-def of_volume(volume: Object, claim: Reference) -> set[Reference]:
+def volume_references(volume: Object, claim: Reference) -> set[Reference]:
     """Return references to a PersistentVolume and its Secrets; none unless it is bound to `claim`.
 
     Anybody can write a volume's name into a claim, so the volume's `claimRef` has to name the claim
@@ -91,7 +91,7 @@ def of_volume(volume: Object, claim: Reference) -> set[Reference]:
     bound = volume["spec"].get("claimRef", {})
     if (CLAIMS, bound.get("namespace"), bound.get("name")) != claim:
         return set()
-    refs = (ref for path in _VOLUME_SECRETS for ref in values_at(volume, path))
+    refs = (ref for path in _VOLUME_SECRETS for ref in values_at_path(volume, path))
     secrets = {
         ("secrets", ref.get("namespace") or claim[1], ref.get("name", ""))
         for ref in refs
@@ -100,17 +100,17 @@ def of_volume(volume: Object, claim: Reference) -> set[Reference]:
     return {("persistentvolumes", "", volume["metadata"]["name"]), *secrets}
 
 
-def values_at(obj: Object, path: str) -> Iterator[Any]:
+def values_at_path(obj: Object, path: str) -> Iterator[Any]:
     """Yield the values at a dotted path, through all items of lists; `*` is any field."""
-    return _descend(obj, path.split("."))
+    return _walk_fields(obj, path.split("."))
 
 
-def _descend(value: Any, fields: Sequence[str]) -> Iterator[Any]:
+def _walk_fields(value: Any, fields: Sequence[str]) -> Iterator[Any]:
     if isinstance(value, list):
         for item in value:
-            yield from _descend(item, fields)
+            yield from _walk_fields(item, fields)
     elif not fields:
         yield value
     elif isinstance(value, dict):
         below = list(value.values()) if fields[0] == "*" else value.get(fields[0], [])
-        yield from _descend(below, fields[1:])
+        yield from _walk_fields(below, fields[1:])

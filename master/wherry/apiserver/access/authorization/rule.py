@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.verbs import RequestAttributes
 
 
-class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class PolicyRule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """An RBAC PolicyRule: allows its verbs on its resources of its API groups, or on its URL paths.
 
     `*` matches any value.
@@ -23,7 +23,7 @@ class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     resource_names: tuple[str, ...] = ()
     paths: tuple[str, ...] = msgspec.field(default=(), name="nonResourceURLs")
 
-    def applies(self, asked: Attributes) -> bool:
+    def allows_request(self, asked: RequestAttributes) -> bool:
         """Tell whether the rule allows a request, leaving `resourceNames` aside."""
         if not self.has_verb(asked.verb):
             return False
@@ -69,34 +69,40 @@ class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
         return {field: list(values) for field, values in msgspec.to_builtins(self).items()}
 
 
-EVERYTHING: Final = (Rule(("*",), ("*",), ("*",)), Rule(("*",), paths=("*",)))
-_Field = tuple[Callable[[Rule, Any], bool], Sequence[Any]]
+EVERYTHING: Final = (PolicyRule(("*",), ("*",), ("*",)), PolicyRule(("*",), paths=("*",)))
+_Field = tuple[Callable[[PolicyRule, Any], bool], Sequence[Any]]
 
 
-def rules_of(role: dict[str, Any]) -> tuple[Rule, ...]:
+def parse_role_rules(role: dict[str, Any]) -> tuple[PolicyRule, ...]:
     """Return the rules of a Role or ClusterRole."""
-    return msgspec.convert(role.get("rules") or (), tuple[Rule, ...])
+    return msgspec.convert(role.get("rules") or (), tuple[PolicyRule, ...])
 
 
-def uncovered(wanted: Sequence[Rule], held: Sequence[Rule]) -> Iterator[Rule]:
+def uncovered_rules(
+    wanted: Sequence[PolicyRule], held: Sequence[PolicyRule]
+) -> Iterator[PolicyRule]:
     """Yield rules for exactly the requests that `wanted` allows and `held` does not.
 
     Several rules may cover one together: "get pods" and "list pods" cover "get, list pods".
     """
     for rule in wanted:
-        verb: _Field = (Rule.has_verb, rule.verbs)
+        verb: _Field = (PolicyRule.has_verb, rule.verbs)
         of_resources: list[_Field] = [
-            (Rule.has_group, rule.api_groups),
-            (Rule.has_resource, rule.resources),
-            (Rule.has_name, rule.resource_names or (None,)),
+            (PolicyRule.has_group, rule.api_groups),
+            (PolicyRule.has_resource, rule.resources),
+            (PolicyRule.has_name, rule.resource_names or (None,)),
         ]
-        for groups, resources, names, verbs in _gaps([*of_resources, verb], held):
-            yield Rule(verbs, groups, resources, names if rule.resource_names else ())
-        for paths, verbs in _gaps([(Rule.has_path, rule.paths), verb], held):
-            yield Rule(verbs, paths=paths)
+        for groups, resources, names, verbs in _unmatched_combinations([*of_resources, verb], held):
+            yield PolicyRule(verbs, groups, resources, names if rule.resource_names else ())
+        for paths, verbs in _unmatched_combinations(
+            [(PolicyRule.has_path, rule.paths), verb], held
+        ):
+            yield PolicyRule(verbs, paths=paths)
 
 
-def _gaps(fields: Sequence[_Field], held: Sequence[Rule]) -> Iterator[list[tuple[Any, ...]]]:
+def _unmatched_combinations(
+    fields: Sequence[_Field], held: Sequence[PolicyRule]
+) -> Iterator[list[tuple[Any, ...]]]:
     """Yield the combinations of RBAC rule values in `fields` that no rule in `held` matches.
 
     A rule with 1,000 groups, resources and verbs fits into a request and has a billion
@@ -107,9 +113,9 @@ def _gaps(fields: Sequence[_Field], held: Sequence[Rule]) -> Iterator[list[tuple
             yield []
         return
     (matches, values), *rest = fields
-    alike: dict[tuple[Rule, ...], list[Any]] = {}
+    alike: dict[tuple[PolicyRule, ...], list[Any]] = {}
     for value in dict.fromkeys(values):
         alike.setdefault(tuple(rule for rule in held if matches(rule, value)), []).append(value)
     for matching, some in alike.items():
-        for gap in _gaps(rest, matching):
+        for gap in _unmatched_combinations(rest, matching):
             yield [tuple(some), *gap]

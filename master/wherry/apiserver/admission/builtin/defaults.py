@@ -6,8 +6,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 
 _NOT_READY = ("node.kubernetes.io/not-ready", "NoSchedule")
@@ -16,17 +16,17 @@ _IS_DEFAULT_CLASS = "ingressclass.kubernetes.io/is-default-class"
 _OLD_CLASS = "kubernetes.io/ingress.class"
 
 
-class DefaultTolerationSeconds(Plugin):
+class DefaultTolerationSeconds(AdmissionPlugin):
     """Gives pods default tolerations of five minutes for not-ready and unreachable nodes."""
 
     seconds = 300
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new pods, and to updates, which may omit the default tolerations."""
-        writes = operation in (Operation.CREATE, Operation.UPDATE)
+        writes = operation in (AdmissionOperation.CREATE, AdmissionOperation.UPDATE)
         return writes and (kind, subresource) == (kinds.POD, "")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Add tolerations of not-ready and unreachable to a pod that has none."""
         spec = attempt.object.setdefault("spec", {})
         tolerations = spec.get("tolerations", [])
@@ -49,17 +49,17 @@ def _tolerates(toleration: dict[str, Any], key: str) -> bool:
     )
 
 
-class TaintNodesByCondition(Plugin):
+class TaintNodesByCondition(AdmissionPlugin):
     """Taints a new Node as not-ready, until the node lifecycle controller has seen it ready.
 
     Source: kubernetes `plugin/pkg/admission/nodetaint`.
     """
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new Nodes."""
-        return (operation, kind, subresource) == (Operation.CREATE, kinds.NODE, "")
+        return (operation, kind, subresource) == (AdmissionOperation.CREATE, kinds.NODE, "")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Add the taint not-ready:NoSchedule to a new Node."""
         spec = attempt.object.setdefault("spec", {})
         taints = spec.get("taints") or []
@@ -68,20 +68,22 @@ class TaintNodesByCondition(Plugin):
             spec["taints"] = [*taints, {"key": key, "effect": effect}]
 
 
-class DefaultIngressClass(Plugin):
+class DefaultIngressClass(AdmissionPlugin):
     """Gives an Ingress without a class the default IngressClass; of several, the newest."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new Ingresses."""
-        return (operation, kind, subresource) == (Operation.CREATE, kinds.INGRESS, "")
+        return (operation, kind, subresource) == (AdmissionOperation.CREATE, kinds.INGRESS, "")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Set `spec.ingressClassName`."""
         obj = attempt.object
         annotations = obj["metadata"].get("annotations", {})
         if "ingressClassName" in obj.get("spec", {}) or _OLD_CLASS in annotations:
             return
-        classes = (orjson.loads(entry.object)["metadata"] for entry in view.known(_INGRESS_CLASS))
+        classes = (
+            orjson.loads(entry.object)["metadata"] for entry in view.list_cached(_INGRESS_CLASS)
+        )
         marked = [c for c in classes if c.get("annotations", {}).get(_IS_DEFAULT_CLASS) == "true"]
         if marked:
             newest = max(marked, key=lambda meta: meta["creationTimestamp"])

@@ -6,16 +6,16 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.device_claim_status import results_of
+from wherry.kinds.device_claim_status import allocation_results
 from wherry.kinds.rules import fields
 
 _LABEL: Final = "resource.kubernetes.io/admin-access"
 
 
-def _asked(obj: Object) -> dict[str, str]:
+def _admin_access_paths(obj: Object) -> dict[str, str]:
     """Return the field path of the first `adminAccess` among a claim's requests, and its results.
 
     The result maps the path of each list to the path of the field. Upstream also reports only the
@@ -25,7 +25,7 @@ def _asked(obj: Object) -> dict[str, str]:
     requests = spec.get("spec", spec).get("devices", {}).get("requests", ())
     lists = {
         "spec.devices.requests": [request.get("exactly", {}) for request in requests],
-        "status.allocation.devices.results": results_of(obj),
+        "status.allocation.devices.results": allocation_results(obj),
     }
     found: dict[str, str] = {}
     for path, entries in lists.items():
@@ -35,20 +35,22 @@ def _asked(obj: Object) -> dict[str, str]:
     return found
 
 
-class DeviceAdminAccess(Plugin):
+class DeviceAdminAccess(AdmissionPlugin):
     """Refuses ResourceClaims with `adminAccess` outside namespaces that are labelled for it.
 
     The label is `resource.kubernetes.io/admin-access: "true"`.
     """
 
-    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: kinds.Kind, subresource: str) -> bool:
         """Apply to ResourceClaims and ResourceClaimTemplates."""
         return kind in (kinds.RESOURCE_CLAIM, kinds.RESOURCE_CLAIM_TEMPLATE)
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse newly added `adminAccess` unless the namespace has the admin-access label."""
-        granted = _asked(attempt.old or {})
-        asked = [at for part, at in _asked(attempt.object).items() if part not in granted]
+        granted = _admin_access_paths(attempt.old or {})
+        asked = [
+            at for part, at in _admin_access_paths(attempt.object).items() if part not in granted
+        ]
         if not asked:
             return
         found = await view.find(

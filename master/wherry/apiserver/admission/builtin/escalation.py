@@ -13,28 +13,33 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authentication.tokens import quoted
+from wherry.apiserver.access.authentication.tokens import format_go_strings
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
-from wherry.apiserver.access.authorization.rule import EVERYTHING, Rule, rules_of, uncovered
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.access.authorization.rule import (
+    EVERYTHING,
+    PolicyRule,
+    parse_role_rules,
+    uncovered_rules,
+)
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.verbs import RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
 
 _MAX_LINES: Final = 100
 
 
-class PrivilegeEscalation(Plugin):
+class PrivilegeEscalation(AdmissionPlugin):
     """Refuses roles and bindings that grant more than their writer holds."""
 
-    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: kinds.Kind, subresource: str) -> bool:
         """Apply to writes of roles and bindings."""
-        return kind in RBAC_KINDS and operation is not Operation.DELETE
+        return kind in RBAC_KINDS and operation is not AdmissionOperation.DELETE
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a role or binding that grants more than its writer holds."""
         new, old, request = attempt.object, attempt.old or {}, attempt.request
-        if old and _content(new) == _content(old):
+        if old and _comparable_content(new) == _comparable_content(old):
             return
         # As in authorization, a create has no name, so no rule with resourceNames applies to it.
         name = "" if request.verb == "create" else new["metadata"]["name"]
@@ -42,22 +47,28 @@ class PrivilegeEscalation(Plugin):
         if (ref := new.get("roleRef")) is not None:
             kind = kinds.ROLE if ref["kind"] == "Role" else kinds.CLUSTER_ROLE
             verb, name = "bind", ref["name"]
-        special = Attributes(verb, kind.group, "*", kind.plural, "", request.namespace, name)
-        if view.authorizer.decide(attempt.user, special).allowed:
+        special = RequestAttributes(verb, kind.group, "*", kind.plural, "", request.namespace, name)
+        if view.authorizer.authorize(attempt.user, special).allowed:
             return
-        role = new if ref is None else await _role(view, kind, request.namespace, name)
-        held = view.authorizer.held(attempt.user, request.namespace)
-        if lines := sorted(set(islice(_lines(uncovered(rules_of(role), held)), _MAX_LINES))):
-            who = f'user "{attempt.user.name}" (groups={quoted(attempt.user.groups)})'
+        role = new if ref is None else await _get_role(view, kind, request.namespace, name)
+        held = view.authorizer.rbac_rules_held(attempt.user, request.namespace)
+        if lines := sorted(
+            set(
+                islice(
+                    _missing_rule_lines(uncovered_rules(parse_role_rules(role), held)), _MAX_LINES
+                )
+            )
+        ):
+            who = f'user "{attempt.user.name}" (groups={format_go_strings(attempt.user.groups)})'
             why = f"{who} is attempting to grant RBAC permissions not currently held:"
-            raise attempt.forbidden("\n".join((why, *lines)))
+            raise attempt.forbidden_error("\n".join((why, *lines)))
         # An aggregationRule can select any role.
-        if "aggregationRule" in new | old and any(uncovered(EVERYTHING, held)):
+        if "aggregationRule" in new | old and any(uncovered_rules(EVERYTHING, held)):
             why = "must have cluster-admin privileges to use the aggregationRule"
-            raise attempt.forbidden(why)
+            raise attempt.forbidden_error(why)
 
 
-def _content(obj: Object) -> Object:
+def _comparable_content(obj: Object) -> Object:
     """Return a role or binding with only the labels and annotations of its metadata, to compare.
 
     This leaves out ownerReferences and finalizers, which the garbage collector changes in any role.
@@ -65,7 +76,7 @@ def _content(obj: Object) -> Object:
     return obj | {"metadata": [obj["metadata"].get(each) for each in ("labels", "annotations")]}
 
 
-async def _role(view: View, kind: kinds.Kind, namespace: str, name: str) -> Object:
+async def _get_role(view: AdmissionView, kind: kinds.Kind, namespace: str, name: str) -> Object:
     found = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
     if found is None:
         raise refusal.not_found(BUILT_IN[kind], name)
@@ -73,19 +84,21 @@ async def _role(view: View, kind: kinds.Kind, namespace: str, name: str) -> Obje
     return role
 
 
-def _lines(missing: Iterable[Rule]) -> Iterator[str]:
+def _missing_rule_lines(missing: Iterable[PolicyRule]) -> Iterator[str]:
     """Yield the missing RBAC rules as lines of an error message, one per resource, name and path.
 
     The format is that of upstream's `CompactString`.
     """
     for rule in missing:
-        verbs = f"Verbs:{quoted(rule.verbs[:_MAX_LINES])}"
+        verbs = f"Verbs:{format_go_strings(rule.verbs[:_MAX_LINES])}"
         fields = {
             "APIGroups": rule.api_groups,
             "Resources": rule.resources,
             "NonResourceURLs": rule.paths,
             "ResourceNames": rule.resource_names,
         }
-        columns = [[f"{label}:{quoted([v])}" for v in of] for label, of in fields.items() if of]
+        columns = [
+            [f"{label}:{format_go_strings([v])}" for v in of] for label, of in fields.items() if of
+        ]
         for cells in product(*columns):
             yield f"{{{', '.join((*cells, verbs))}}}"

@@ -13,8 +13,8 @@ from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.process.config_file import convert
 
 _CACHE_SIZE: Final = 4096
@@ -24,29 +24,29 @@ _SOURCE_AND_OBJECT: Final = {
 }
 
 
-class _Limit(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+class _RateLimit(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
     type: Literal["Server", "Namespace", "User", "SourceAndObject"]
     qps: Annotated[int, msgspec.Meta(gt=0)]
     burst: Annotated[int, msgspec.Meta(gt=0)]
     cache_size: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
-class _Configuration(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+class _RateLimitConfiguration(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
     api_version: Literal["eventratelimit.admission.k8s.io/v1alpha1"]
     kind: Literal["Configuration"]
-    limits: Annotated[list[_Limit], msgspec.Meta(min_length=1)]
+    limits: Annotated[list[_RateLimit], msgspec.Meta(min_length=1)]
 
 
-class _Buckets:
+class _TokenBuckets:
     """The token buckets of one EventRateLimit limit, in an LRU cache of `cacheSize` entries."""
 
-    def __init__(self, limit: _Limit) -> None:
+    def __init__(self, limit: _RateLimit) -> None:
         self._limit = limit
         self._levels: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
 
-    def take(self, attempt: Attempt, now: float) -> str:
+    def take_token(self, attempt: AdmissionAttempt, now: float) -> str:
         """Take a token from the request's bucket; return "", or a message if it is empty."""
-        limit, key = self._limit, self._key(attempt)
+        limit, key = self._limit, self._bucket_key(attempt)
         digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
         tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
         tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)
@@ -55,7 +55,7 @@ class _Buckets:
             self._levels.popitem(last=False)
         return "" if tokens >= 1 else f"limit reached on type {limit.type} for key {key}"
 
-    def _key(self, attempt: Attempt) -> str:
+    def _bucket_key(self, attempt: AdmissionAttempt) -> str:
         match self._limit.type:
             case "Server":
                 return ""
@@ -71,7 +71,7 @@ class _Buckets:
                 )
 
 
-class EventRateLimit(Plugin):
+class EventRateLimit(AdmissionPlugin):
     """Rate-limits writes of Events.
 
     Raises `ConfigError` if the configuration is missing or wrong.
@@ -81,22 +81,24 @@ class EventRateLimit(Plugin):
         if configuration is None:
             raise ConfigError("EventRateLimit needs its limits in --admission-control-config-file")
         try:
-            limits = convert(configuration, _Configuration).limits
+            limits = convert(configuration, _RateLimitConfiguration).limits
         except ValueError as error:
             raise ConfigError(f"the configuration of EventRateLimit: {error}") from error
-        self._buckets = [_Buckets(limit) for limit in limits]
+        self._buckets = [_TokenBuckets(limit) for limit in limits]
         self._clock = clock
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to writes of Events."""
-        return kind == kinds.EVENT and operation is not Operation.DELETE
+        return kind == kinds.EVENT and operation is not AdmissionOperation.DELETE
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Take a token for each limit, or raise a 429; a retried write is charged only once."""
         if attempt.request.dry_run:
             return
         if self not in attempt.memory:
             now = self._clock.monotonic()
-            attempt.memory[self] = [why for b in self._buckets if (why := b.take(attempt, now))]
+            attempt.memory[self] = [
+                why for b in self._buckets if (why := b.take_token(attempt, now))
+            ]
         if reached := attempt.memory[self]:
             raise TooManyRequestsError(f"Too many requests: {', '.join(reached)}")

@@ -10,11 +10,11 @@ import msgspec
 
 from wherry.api import Object
 from wherry.api.kinds import Kind
-from wherry.kinds.rules.formats import amount_of
-from wherry.kinds.usage import add, in_scope, tracked, usage_of
+from wherry.kinds.rules.formats import quantity_value
+from wherry.kinds.usage import add_usage, in_scope, tracked_resource_names, usage_of
 
 
-class Scope(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+class ScopeRequirement(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
     """An entry of `matchScopes`, as in a quota's `scopeSelector`."""
 
     scope_name: Literal[
@@ -39,29 +39,31 @@ class Scope(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=T
         return f"{{{self.scope_name} {self.operator} [{' '.join(self.values)}]}}"
 
 
-class Limited(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+class LimitedResource(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
     """A resource of which some use needs a quota: by parts of quota names, or by scopes."""
 
     resource: str
     api_group: str = ""
     match_contains: tuple[str, ...] = ()
-    match_scopes: tuple[Scope, ...] = ()
+    match_scopes: tuple[ScopeRequirement, ...] = ()
 
 
-class Configuration(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+class ResourceQuotaConfiguration(
+    msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True
+):
     """A ResourceQuotaConfiguration; its older versions are of the kind Configuration."""
 
     api_version: str = ""
     kind: Literal["ResourceQuotaConfiguration", "Configuration"] = "ResourceQuotaConfiguration"
-    limited_resources: tuple[Limited, ...] = ()
+    limited_resources: tuple[LimitedResource, ...] = ()
 
-    def of(self, kind: Kind) -> list[Limited]:
+    def limits_for_kind(self, kind: Kind) -> list[LimitedResource]:
         address = kind.group, kind.plural
         return [one for one in self.limited_resources if (one.api_group, one.resource) == address]
 
 
-def uncovered(
-    limited: Sequence[Limited],
+def missing_quota_message(
+    limited: Sequence[LimitedResource],
     kind: Kind,
     obj: Object,
     old: Object | None,
@@ -71,36 +73,43 @@ def uncovered(
 ) -> str:
     """Return upstream's refusal if `obj` uses what is limited, and no quota covers it; else ""."""
     usage = usage_of(kind, obj, now=now)
-    growth = usage if old is None else add(usage, usage_of(kind, old, now=now), -1)
-    if not any(amount_of(amount) > 0 for amount in growth.values()):
+    growth = usage if old is None else add_usage(usage, usage_of(kind, old, now=now), -1)
+    if not any(quantity_value(amount) > 0 for amount in growth.values()):
         return ""
     matching = [quota for quota in quotas if in_scope(kind, obj, quota)]
-    counted = {name for each in matching for name in tracked(kind, each["spec"].get("hard", {}))}
+    counted = {
+        name
+        for each in matching
+        for name in tracked_resource_names(kind, each["spec"].get("hard", {}))
+    }
     names = [
         name
         for name in sorted(usage.keys() - counted)
-        if amount_of(usage[name]) > 0
+        if quantity_value(usage[name]) > 0
         and any(part in name for each in limited for part in each.match_contains)
     ]
     if names:
         return f"insufficient quota to consume: {','.join(names)}"
     covered = {
-        scope["scopeName"] for quota in quotas for scope in _scopes(quota) if _has(kind, obj, scope)
+        scope["scopeName"]
+        for quota in quotas
+        for scope in _quota_scopes(quota)
+        if _matches_scope(kind, obj, scope)
     }
     scopes = [
         str(scope)
         for each in limited
         for scope in each.match_scopes
-        if scope.scope_name not in covered and _has(kind, obj, msgspec.to_builtins(scope))
+        if scope.scope_name not in covered and _matches_scope(kind, obj, msgspec.to_builtins(scope))
     ]
     return f"insufficient quota to match these scopes: [{' '.join(scopes)}]" if scopes else ""
 
 
-def _scopes(quota: Object) -> list[Object]:
+def _quota_scopes(quota: Object) -> list[Object]:
     spec = quota["spec"]
     plain = [{"scopeName": name, "operator": "Exists"} for name in spec.get("scopes", ())]
     return [*plain, *spec.get("scopeSelector", {}).get("matchExpressions", ())]
 
 
-def _has(kind: Kind, obj: Object, scope: Object) -> bool:
+def _matches_scope(kind: Kind, obj: Object, scope: Object) -> bool:
     return in_scope(kind, obj, {"spec": {"scopeSelector": {"matchExpressions": [scope]}}})

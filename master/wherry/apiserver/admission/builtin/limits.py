@@ -12,11 +12,11 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod.resources import qos_class
-from wherry.kinds.rules.formats import amount_of
+from wherry.kinds.rules.formats import quantity_value
 from wherry.kinds.usage import pod_total
 
 Amounts = Mapping[str, str]
@@ -24,25 +24,25 @@ ANNOTATION: Final = "kubernetes.io/limit-ranger"
 _LIMIT_RANGE: Final = BUILT_IN[kinds.LIMIT_RANGE]
 
 
-class LimitRanger(Plugin):
+class LimitRanger(AdmissionPlugin):
     """Applies the defaults and bounds of a namespace's LimitRanges to pods and PVCs."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new and resized pods, and to writes of PersistentVolumeClaims."""
         if kind == kinds.PERSISTENT_VOLUME_CLAIM:
-            return not subresource and operation is not Operation.DELETE
-        created = operation is Operation.CREATE and not subresource
+            return not subresource and operation is not AdmissionOperation.DELETE
+        created = operation is AdmissionOperation.CREATE and not subresource
         return kind == kinds.POD and (created or subresource == "resize")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Fill in the default requests and limits that containers lack."""
         kind = attempt.request.resource.kind
-        if kind != kinds.POD or attempt.operation is not Operation.CREATE:
+        if kind != kinds.POD or attempt.operation is not AdmissionOperation.CREATE:
             return
         for limit_range in _limit_ranges(attempt, view):
             apply_defaults(attempt.object, limit_range)
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a pod or PersistentVolumeClaim whose resources violate a LimitRange."""
         kind, obj = attempt.request.resource.kind, attempt.object
         claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
@@ -53,14 +53,17 @@ class LimitRanger(Plugin):
             if wrong:
                 said = list(dict.fromkeys(wrong))
                 why = said[0] if len(said) == 1 else f"[{', '.join(said)}]"
-                raise attempt.forbidden(why)
+                raise attempt.forbidden_error(why)
 
 
-def _limit_ranges(attempt: Attempt, view: View) -> Iterable[Object]:
-    return [orjson.loads(e.object) for e in view.within(_LIMIT_RANGE, attempt.request.namespace)]
+def _limit_ranges(attempt: AdmissionAttempt, view: AdmissionView) -> Iterable[Object]:
+    return [
+        orjson.loads(e.object)
+        for e in view.list_in_namespace(_LIMIT_RANGE, attempt.request.namespace)
+    ]
 
 
-def _limits(limit_range: Object, type_: str) -> list[Object]:
+def _limits_of_type(limit_range: Object, type_: str) -> list[Object]:
     return [item for item in limit_range["spec"].get("limits", ()) if item["type"] == type_]
 
 
@@ -71,7 +74,7 @@ def apply_defaults(pod: Object, limit_range: Object) -> None:
     """
     requests: dict[str, str] = {}
     limits: dict[str, str] = {}
-    for item in _limits(limit_range, "Container"):
+    for item in _limits_of_type(limit_range, "Container"):
         requests |= item.get("defaultRequest", {})
         limits |= item.get("default", {})
     told = []
@@ -98,12 +101,14 @@ def pod_problems(pod: Object, limit_range: Object) -> list[str]:
     """Return a message for each LimitRange bound that a pod or one of its containers violates."""
     spec = pod["spec"]
     wrong: list[str] = []
-    for item in _limits(limit_range, "Container"):
+    for item in _limits_of_type(limit_range, "Container"):
         for container in [*spec.get("containers", ()), *spec.get("initContainers", ())]:
             resources = container.get("resources", {})
-            wrong += _problems(item, resources.get("requests", {}), resources.get("limits", {}))
-    for item in _limits(limit_range, "Pod"):
-        wrong += _problems(item, pod_total(spec, "requests"), pod_total(spec, "limits"))
+            wrong += _limit_violations(
+                item, resources.get("requests", {}), resources.get("limits", {})
+            )
+    for item in _limits_of_type(limit_range, "Pod"):
+        wrong += _limit_violations(item, pod_total(spec, "requests"), pod_total(spec, "limits"))
     return wrong
 
 
@@ -111,32 +116,32 @@ def claim_problems(claim: Object, limit_range: Object) -> list[str]:
     """Return a message for each LimitRange bound that a PVC's storage request violates."""
     requests = claim["spec"].get("resources", {}).get("requests", {})
     wrong: list[str] = []
-    for item in _limits(limit_range, "PersistentVolumeClaim"):
-        wrong += _too_small(item, requests, {})
-        wrong += _too_large(item, "request", requests, {})
+    for item in _limits_of_type(limit_range, "PersistentVolumeClaim"):
+        wrong += _min_violations(item, requests, {})
+        wrong += _max_violations(item, "request", requests, {})
     return wrong
 
 
-def _problems(item: Object, requests: Amounts, limits: Amounts) -> list[str]:
+def _limit_violations(item: Object, requests: Amounts, limits: Amounts) -> list[str]:
     return [
-        *_too_small(item, requests, limits),
-        *_too_large(item, "limit", limits, requests),
-        *_too_far_apart(item, requests, limits),
+        *_min_violations(item, requests, limits),
+        *_max_violations(item, "limit", limits, requests),
+        *_ratio_violations(item, requests, limits),
     ]
 
 
-def _too_small(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
+def _min_violations(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
     for name, least in sorted(item.get("min", {}).items()):
         bound = f"minimum {name} usage per {item['type']} is {least}"
         if name not in requests:
             yield f"{bound}.  No request is specified"
-        elif amount_of(requests[name]) < amount_of(least):
+        elif quantity_value(requests[name]) < quantity_value(least):
             yield f"{bound}, but request is {requests[name]}"
-        elif name in limits and amount_of(limits[name]) < amount_of(least):
+        elif name in limits and quantity_value(limits[name]) < quantity_value(least):
             yield f"{bound}, but limit is {limits[name]}"
 
 
-def _too_large(item: Object, needed: str, amounts: Amounts, others: Amounts) -> Iterable[str]:
+def _max_violations(item: Object, needed: str, amounts: Amounts, others: Amounts) -> Iterable[str]:
     """Yield a message for each violated `max` of the LimitRange item `item`.
 
     `amounts` must have every bounded resource; `needed` ("request" or "limit") is their name in
@@ -146,19 +151,22 @@ def _too_large(item: Object, needed: str, amounts: Amounts, others: Amounts) -> 
         bound = f"maximum {name} usage per {item['type']} is {most}"
         if name not in amounts:
             yield f"{bound}.  No {needed} is specified"
-        elif amount_of(amounts[name]) > amount_of(most):
+        elif quantity_value(amounts[name]) > quantity_value(most):
             yield f"{bound}, but {needed} is {amounts[name]}"
-        elif name in others and amount_of(others[name]) > amount_of(most):
+        elif name in others and quantity_value(others[name]) > quantity_value(most):
             yield f"{bound}, but request is {others[name]}"
 
 
-def _too_far_apart(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
+def _ratio_violations(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
     for name, most in sorted(item.get("maxLimitRequestRatio", {}).items()):
         bound = f"{name} max limit to request ratio per {item['type']} is {most}"
-        attempt, limit = amount_of(requests.get(name, "0")), amount_of(limits.get(name, "0"))
+        attempt, limit = (
+            quantity_value(requests.get(name, "0")),
+            quantity_value(limits.get(name, "0")),
+        )
         if not attempt:
             yield f"{bound}, but no request is specified or request is 0"
         elif not limit:
             yield f"{bound}, but no limit is specified or limit is 0"
-        elif limit / attempt > amount_of(most):
+        elif limit / attempt > quantity_value(most):
             yield f"{bound}, but provided ratio is {float(limit / attempt):f}"

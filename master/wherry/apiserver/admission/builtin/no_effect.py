@@ -21,8 +21,8 @@ from wherry.api.load_balancer import (
     is_metallb_class,
 )
 from wherry.api.products import LOCAL_PATH, METALLB, Product
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 
 _TRAEFIK: Final = Product("Traefik", ("traefik",))
@@ -91,46 +91,52 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 _ROLES: Final = tuple(f"node-role.kubernetes.io/{r}" for r in ("control-plane", "master", "etcd"))
 
 
-class NoEffectWarnings(Plugin):
+class NoEffectWarnings(AdmissionPlugin):
     """Adds a Warning header for each setting from k3s that has no effect in this cluster."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to creations and updates of the kinds that may carry settings for k3s."""
         concerned = kind in _POD_SPECS or kind in _OTHERS or kind.group in _GROUPS
-        return concerned and not subresource and operation in (Operation.CREATE, Operation.UPDATE)
+        return (
+            concerned
+            and not subresource
+            and operation in (AdmissionOperation.CREATE, AdmissionOperation.UPDATE)
+        )
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Warn of k3s settings, unless the object has an owner, which got the warning."""
         obj, request = attempt.object, attempt.request
         if "ownerReferences" not in obj["metadata"]:
-            for text in _warnings(request.resource.kind, request.namespace, obj, view):
-                request.advise(text)
+            for text in _no_effect_warnings(request.resource.kind, request.namespace, obj, view):
+                request.add_advisory_warning(text)
 
 
-def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[str]:
-    for what, (product, remedy) in _for_products(kind, namespace, obj):
+def _no_effect_warnings(
+    kind: Kind, namespace: str, obj: Object, view: AdmissionView
+) -> Iterator[str]:
+    for what, (product, remedy) in _product_specific_settings(kind, namespace, obj):
         if not _is_installed(product, view):
             yield f"{what} has no effect without {product.name}; {remedy}"
     spec = obj.get("spec") or {}
     if kind in _POD_SPECS:
-        yield from _of_pod(kind, obj, view)
+        yield from _pod_warnings(kind, obj, view)
     elif kind == kinds.SERVICE:
-        yield from _of_service(spec, obj["metadata"].get("annotations") or {})
-    elif kind == kinds.INGRESS and not view.known(BUILT_IN[kinds.INGRESS_CLASS]):
+        yield from _service_warnings(spec, obj["metadata"].get("annotations") or {})
+    elif kind == kinds.INGRESS and not view.list_cached(BUILT_IN[kinds.INGRESS_CLASS]):
         yield "the cluster has no IngressClass; Wherry serves Ingresses only with --enable ingress"
     elif kind == kinds.NAMESPACE:
-        yield from _of_namespace(obj["metadata"].get("labels") or {}, view)
+        yield from _namespace_warnings(obj["metadata"].get("labels") or {}, view)
     elif kind == kinds.PERSISTENT_VOLUME:
         for source in ("hostPath", "local"):
-            yield from _of_path(f"spec.{source}", spec.get(source))
+            yield from _host_path_warnings(f"spec.{source}", spec.get(source))
     raw = orjson.dumps(obj)
     # A look-behind in the pattern would make the search of a large ConfigMap many times slower.
     found = (m[0] for m in _K3S_RANGE.finditer(raw) if not raw[m.start() - 1 : m.start()].isdigit())
     for text in dict.fromkeys(found):
-        yield from _of_range(text.decode(), view)
+        yield from _cidr_warnings(text.decode(), view)
 
 
-def _for_products(
+def _product_specific_settings(
     kind: Kind, namespace: str, obj: Object
 ) -> Iterator[tuple[str, tuple[Product, str]]]:
     meta = obj["metadata"]
@@ -145,23 +151,23 @@ def _for_products(
                 yield f"metadata.annotations[{key}]", row
 
 
-def _is_installed(product: Product, view: View) -> bool:
+def _is_installed(product: Product, view: AdmissionView) -> bool:
     binding = _ADDONS.get(product)
-    if binding and view.cached(BUILT_IN[kinds.CLUSTER_ROLE_BINDING], "", binding):
+    if binding and view.get_cached(BUILT_IN[kinds.CLUSTER_ROLE_BINDING], "", binding):
         return True
     return any(
         product.runs_in(orjson.loads(entry.object)["spec"]["template"])
         for kind in (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.STATEFUL_SET)
-        for entry in view.known(BUILT_IN[kind])
+        for entry in view.list_cached(BUILT_IN[kind])
         if any(image.encode() in entry.object for image in product.images)
     )
 
 
-def _of_namespace(labels: Mapping[str, str], view: View) -> Iterator[str]:
+def _namespace_warnings(labels: Mapping[str, str], view: AdmissionView) -> Iterator[str]:
     if labels.get(mesh.NAMESPACE_LABEL) != "enabled":
         return
-    ours = view.cached(BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING], "", mesh.INJECTION)
-    webhooks = view.known(BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION])
+    ours = view.get_cached(BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING], "", mesh.INJECTION)
+    webhooks = view.list_cached(BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION])
     if not ours and not any(mesh.NAMESPACE_LABEL.encode() in each.object for each in webhooks):
         yield (
             f"metadata.labels[{mesh.NAMESPACE_LABEL}]: nothing injects sidecars yet; "
@@ -169,7 +175,7 @@ def _of_namespace(labels: Mapping[str, str], view: View) -> Iterator[str]:
         )
 
 
-def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
+def _service_warnings(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
     for key in sorted(_UNDERSTOOD & annotations.keys()):
         name = spec.get("loadBalancerClass") or ""
         if spec.get("type") != "LoadBalancer":
@@ -180,15 +186,15 @@ def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
             yield f"metadata.annotations[{key}] is left to the controller of class {name}"
 
 
-def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
+def _pod_warnings(kind: Kind, obj: Object, view: AdmissionView) -> Iterator[str]:
     path = _POD_SPECS[kind]
     spec: Any = obj
     for part in path.split("."):
         spec = spec.get(part) or {}
     for index, volume in enumerate(spec.get("volumes") or ()):
-        yield from _of_path(f"{path}.volumes[{index}].hostPath", volume.get("hostPath"))
+        yield from _host_path_warnings(f"{path}.volumes[{index}].hostPath", volume.get("hostPath"))
     for index, container in enumerate(spec.get("containers") or ()):
-        if _looks_for_kubelet(container):
+        if _longhorn_lacks_kubelet_dir(container):
             yield (
                 f"{path}.containers[{index}]: Longhorn looks for a process named kubelet or k3s, "
                 "and finds none; set the chart's value csi.kubeletRootDir=/var/lib/kubelet, or the "
@@ -196,14 +202,16 @@ def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
             )
     for key, value in (spec.get("nodeSelector") or {}).items():
         lacking = f"{path}.nodeSelector[{key}]: no node has the value {value!r}"
-        if key in _ROLES and not _is_on_a_node(key, value, view):
+        if key in _ROLES and not _any_node_has_label(key, value, view):
             yield f"{lacking}, which k3s gives its servers; kubectl label node NAME {key}={value}"
         # Other workloads have pods, which get an Event from the scheduler.
-        if (kind, key) == (kinds.DAEMON_SET, _HOSTNAME) and not _is_on_a_node(key, value, view):
+        if (kind, key) == (kinds.DAEMON_SET, _HOSTNAME) and not _any_node_has_label(
+            key, value, view
+        ):
             yield f"{lacking}, so the DaemonSet has no pods"
 
 
-def _looks_for_kubelet(container: Object) -> bool:
+def _longhorn_lacks_kubelet_dir(container: Object) -> bool:
     """Tell whether this is Longhorn's driver deployer, and it is not told the kubelet's directory."""
     words = [*(container.get("command") or ()), *(container.get("args") or ())]
     if "longhorn-manager" not in words or "deploy-driver" not in words:
@@ -215,20 +223,20 @@ def _looks_for_kubelet(container: Object) -> bool:
     return not has_flag and "KUBELET_ROOT_DIR" not in variables
 
 
-def _is_on_a_node(key: str, value: str, view: View) -> bool:
-    nodes = (orjson.loads(entry.object) for entry in view.known(BUILT_IN[kinds.NODE]))
+def _any_node_has_label(key: str, value: str, view: AdmissionView) -> bool:
+    nodes = (orjson.loads(entry.object) for entry in view.list_cached(BUILT_IN[kinds.NODE]))
     return any(node["metadata"].get("labels", {}).get(key) == value for node in nodes)
 
 
-def _of_path(field: str, source: Object | None) -> Iterator[str]:
+def _host_path_warnings(field: str, source: Object | None) -> Iterator[str]:
     if source and _K3S_PATH.match(source.get("path", "")):
         yield f"{field}.path: {source['path']!r} is a path of k3s, which Wherry does not use"
 
 
-def _of_range(text: str, view: View) -> Iterator[str]:
-    network = view.cached(BUILT_IN[kinds.NETWORK_CONFIG], "", "config")
+def _cidr_warnings(text: str, view: AdmissionView) -> Iterator[str]:
+    network = view.get_cached(BUILT_IN[kinds.NETWORK_CONFIG], "", "config")
     pods = [orjson.loads(network.object)["Network"]] if network else []
-    entries = view.known(BUILT_IN[kinds.SERVICE_CIDR])
+    entries = view.list_cached(BUILT_IN[kinds.SERVICE_CIDR])
     services = [cidr for entry in entries for cidr in orjson.loads(entry.object)["spec"]["cidrs"]]
     ranges = [*pods, *services]
     if ranges and not any(ip_network(text).overlaps(ip_network(r, strict=False)) for r in ranges):

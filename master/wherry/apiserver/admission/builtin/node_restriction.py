@@ -11,12 +11,12 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
-from wherry.apiserver.access.authorization.references import used_resources, values_at
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_name_of_user
+from wherry.apiserver.access.authorization.references import used_resources, values_at_path
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.certificate import decode
+from wherry.kinds.certificate import decode_base64
 from wherry.kinds.pod import MIRROR
 from wherry.pki.node import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
@@ -52,61 +52,63 @@ _KUBELET_LABELS: Final = (
 )
 
 
-class NodeRestriction(Plugin):
+class NodeRestriction(AdmissionPlugin):
     """Refuses a node's writes to objects that are not its own."""
 
-    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: kinds.Kind, subresource: str) -> bool:
         """Apply to the kinds for which the Node authorizer allows writes to any object."""
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
         return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE, kinds.POD_CERTIFICATE_REQUEST)
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Annotate a SubnetLease that a node writes with `wherry.io/node-only`."""
         if attempt.request.resource.kind == kinds.SUBNET_LEASE:
-            _mark_lease(attempt)
+            _mark_lease_node_only(attempt)
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a node's write to an object of another node."""
         request = attempt.request
         if request.resource.kind == kinds.SUBNET_LEASE:
-            why = await _why_not_lease(attempt, view)
-        elif node := node_of(attempt.user):
+            why = await _why_subnet_lease_denied(attempt, view)
+        elif node := node_name_of_user(attempt.user):
             certifies = request.resource.kind == kinds.POD_CERTIFICATE_REQUEST
-            check = _pod_certificate if certifies else _why_not
-            why = _of_driver(node, attempt) or await check(node, attempt, view)
+            check = _why_pod_certificate_denied if certifies else _why_write_denied
+            why = _why_driver_write_denied(node, attempt) or await check(node, attempt, view)
         elif attempt.user.name == _OVERLAY and request.resource.kind == kinds.NODE:
-            same = _without_cidr(attempt.object) == _without_cidr(attempt.old or {})
+            same = _node_without_pod_cidrs(attempt.object) == _node_without_pod_cidrs(
+                attempt.old or {}
+            )
             why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
         else:
             return
         if why:
-            raise attempt.forbidden(why)
+            raise attempt.forbidden_error(why)
 
 
-async def _why_not(node: str, attempt: Attempt, view: View) -> str:
+async def _why_write_denied(node: str, attempt: AdmissionAttempt, view: AdmissionView) -> str:
     request = attempt.request
     # With generateName, the request has only the prefix of the name.
     name = attempt.object.get("metadata", {}).get("name", request.name)
     match request.resource.kind:
         case kinds.POD:
-            return await _pod(node, attempt, view)
+            return await _why_pod_write_denied(node, attempt, view)
         case kinds.LEASE if name != node:
             return OWN_LEASE
         case kinds.NODE if name != node:
             return f'node "{node}" is not allowed to modify node "{name}"'
-        case kinds.NODE if attempt.operation is Operation.CREATE:
-            why = _new_node(node, attempt.object)
+        case kinds.NODE if attempt.operation is AdmissionOperation.CREATE:
+            why = _why_registration_denied(node, attempt.object)
             if why and await view.find(request.resource, "", node) is not None:
                 # An agent registers at each start, also with labels that its Node has had for long.
                 raise refusal.already_exists(request.resource, node)
             return why
-        case kinds.NODE if attempt.operation is Operation.UPDATE:
-            return _changed_node(node, attempt.object, attempt.old or {})
+        case kinds.NODE if attempt.operation is AdmissionOperation.UPDATE:
+            return _why_node_update_denied(node, attempt.object, attempt.old or {})
     asks = request.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and attempt.old is None
-    return _signing_request(node, attempt.object["spec"]) if asks else ""
+    return _why_csr_denied(node, attempt.object["spec"]) if asks else ""
 
 
-def _of_driver(node: str, attempt: Attempt) -> str:
+def _why_driver_write_denied(node: str, attempt: AdmissionAttempt) -> str:
     """Return why `node` may not write this CSINode, ResourceSlice or PVC status; "" if it may."""
     new, old = attempt.object, attempt.old or {}
     match attempt.request.resource.kind:
@@ -115,38 +117,40 @@ def _of_driver(node: str, attempt: Attempt) -> str:
         case kinds.RESOURCE_SLICE if (old or new)["spec"].get("nodeName") != node:
             verb = attempt.operation.name.lower()
             return f"can only {verb} ResourceSlice with the same NodeName as the requesting node"
-        case kinds.PERSISTENT_VOLUME_CLAIM if _without_size(new) != _without_size(old):
+        case kinds.PERSISTENT_VOLUME_CLAIM if _pvc_without_resize_fields(
+            new
+        ) != _pvc_without_resize_fields(old):
             free = "status.capacity and status.conditions"
             return f'node "{node}" is not allowed to update fields other than {free}'
     return ""
 
 
-def _without_size(claim: Object) -> list[Object]:
+def _pvc_without_resize_fields(claim: Object) -> list[Object]:
     free = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
-    return _without(claim, ("metadata", "spec", "status"), free)
+    return _without_fields(claim, ("metadata", "spec", "status"), free)
 
 
-async def _pod(node: str, attempt: Attempt, view: View) -> str:
+async def _why_pod_write_denied(node: str, attempt: AdmissionAttempt, view: AdmissionView) -> str:
     request, new, old = attempt.request, attempt.object, attempt.old
-    if attempt.operation is Operation.CREATE and not request.subresource:
-        return await _mirror_pod(node, new, view)
+    if attempt.operation is AdmissionOperation.CREATE and not request.subresource:
+        return await _why_mirror_pod_denied(node, new, view)
     if old is None and request.subresource == "eviction":
         found = await view.find(request.resource, request.namespace, request.name, fresh=True)
         if found is None:
             raise refusal.not_found(request.resource, request.name)
         old = orjson.loads(found.object)
     does = {"status": "update pod status for", "eviction": "evict"}.get(request.subresource)
-    if old is None or not (does or attempt.operation is Operation.DELETE):
+    if old is None or not (does or attempt.operation is AdmissionOperation.DELETE):
         return f'node "{node}" can only delete and evict pods, and update their status'
     if old["spec"].get("nodeName") != node:
         return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
     for part, field, what in _NOT_BY_STATUS if request.subresource == "status" else ():
-        if _differ(new, old, part, field):
+        if _field_differs(new, old, part, field):
             return f'node "{node}" cannot update {what}'
     return ""
 
 
-async def _mirror_pod(node: str, pod: Object, view: View) -> str:
+async def _why_mirror_pod_denied(node: str, pod: Object, view: AdmissionView) -> str:
     meta, only = pod["metadata"], f'node "{node}" can only create'
     if MIRROR not in meta.get("annotations", {}):
         return f'pod does not have "{MIRROR}" annotation, {only} mirror pods'
@@ -161,43 +165,47 @@ async def _mirror_pod(node: str, pod: Object, view: View) -> str:
     return f'node "{node}" can not create pods that reference {min(used)}' if used else ""
 
 
-def _new_node(node: str, new: Object) -> str:
+def _why_registration_denied(node: str, new: Object) -> str:
     """Return why `node` may not register with the labels of the Node `new`; "" if it may.
 
     Unlike upstream, `node-role.kubernetes.io/` labels other than control-plane and master are
     allowed, for `wherry agent --node-role`.
     """
-    labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
+    labels = [
+        k
+        for k in _changed_reserved_labels(new, {})
+        if not k.startswith(_ROLE) or k in _MASTER_ROLES
+    ]
     why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
     return why if labels else ""
 
 
-def _changed_node(node: str, new: Object, old: Object) -> str:
+def _why_node_update_denied(node: str, new: Object, old: Object) -> str:
     # `configSource` is dropped before admission, unless an earlier release stored one.
     source = new.get("spec", {}).get("configSource")
     if source not in (None, old.get("spec", {}).get("configSource")):
         return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
     # With an owner that is gone, a Node would be deleted, and could register without its taints.
     for part, field in (("spec", "taints"), ("metadata", "ownerReferences")):
-        if _differ(new, old, part, field):
+        if _field_differs(new, old, part, field):
             return f'node "{node}" is not allowed to modify {field}'
-    labels = _reserved(new, old["metadata"].get("labels", {}))
+    labels = _changed_reserved_labels(new, old["metadata"].get("labels", {}))
     return f"is not allowed to modify labels: {', '.join(labels)}" if labels else ""
 
 
-def _reserved(new: Object, before: dict[str, str]) -> list[str]:
+def _changed_reserved_labels(new: Object, before: dict[str, str]) -> list[str]:
     """Return the changed Node labels that only an administrator may set."""
     changed = new["metadata"].get("labels", {}).items() ^ before.items()
-    return sorted({key for key, _ in changed if _is_reserved(key)})
+    return sorted({key for key, _ in changed if _is_reserved_label(key)})
 
 
-def _is_reserved(label: str) -> bool:
+def _is_reserved_label(label: str) -> bool:
     domain = "." + label.rpartition("/")[0]
     free = domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io"))
     return domain.endswith((".kubernetes.io", ".k8s.io")) and not (free or label in _KUBELET_LABELS)
 
 
-def _signing_request(node: str, spec: Object) -> str:
+def _why_csr_denied(node: str, spec: Object) -> str:
     """Return why `node` may not create a CSR with this `spec`; "" if it may.
 
     Only requests to the kubelet signers are checked: the controller manager checks those to
@@ -206,19 +214,21 @@ def _signing_request(node: str, spec: Object) -> str:
     if spec["signerName"] not in _KUBELET_SIGNERS:
         return ""
     try:
-        user = parse_request(decode(spec["request"])).user
+        user = parse_request(decode_base64(spec["request"])).user
     except ValueError as error:
         return f"unable to parse csr: {error}"
     own = NODE_PREFIX + node
     return "" if user == own else f"can only create a node CSR with CN={own}"
 
 
-async def _pod_certificate(node: str, attempt: Attempt, view: View) -> str:
+async def _why_pod_certificate_denied(
+    node: str, attempt: AdmissionAttempt, view: AdmissionView
+) -> str:
     """Return why `node` may not create this PodCertificateRequest; "" if it may.
 
     The node, pod and ServiceAccount in the request are all verified, because signers trust them.
     """
-    if attempt.operation is not Operation.CREATE:
+    if attempt.operation is not AdmissionOperation.CREATE:
         return f"unexpected operation {attempt.operation.name}"
     spec, namespace = attempt.object["spec"], attempt.request.namespace
     if spec["nodeName"] != node:
@@ -231,10 +241,10 @@ async def _pod_certificate(node: str, attempt: Attempt, view: View) -> str:
         found[what] = orjson.loads(entry.object) if entry else {"metadata": {}}
         if found[what]["metadata"].get("uid") != uid:
             return f'there is no {kind.kind} "{name}" with the UID "{uid}"'
-    return _why_not_certified(f'pod "{namespace}/{spec["podName"]}"', found["pod"], spec)
+    return _why_request_mismatches_pod(f'pod "{namespace}/{spec["podName"]}"', found["pod"], spec)
 
 
-def _why_not_certified(named: str, pod: Object, spec: Object) -> str:
+def _why_request_mismatches_pod(named: str, pod: Object, spec: Object) -> str:
     node, account, signer = spec["nodeName"], spec["serviceAccountName"], spec["signerName"]
     if pod["spec"].get("nodeName") != node:
         return f'{named} is not running on node "{node}" named in the PodCertificateRequest'
@@ -242,41 +252,45 @@ def _why_not_certified(named: str, pod: Object, spec: Object) -> str:
         return f"{named} is a mirror pod"
     if pod["spec"].get("serviceAccountName") != account:
         return f'{named} does not run as the ServiceAccount "{account}"'
-    if signer not in values_at(pod, "spec.volumes.projected.sources.podCertificate.signerName"):
+    if signer not in values_at_path(
+        pod, "spec.volumes.projected.sources.podCertificate.signerName"
+    ):
         return f'{named} does not mount a podCertificate projected volume for signer "{signer}"'
     return ""
 
 
-def _differ(new: Object, old: Object, part: str, field: str) -> bool:
+def _field_differs(new: Object, old: Object, part: str, field: str) -> bool:
     return (new.get(part, {}).get(field) or None) != (old.get(part, {}).get(field) or None)
 
 
-def _without_cidr(node: Object) -> list[Object]:
-    return _without(node, ("metadata", "spec"), ("podCIDR", "podCIDRs"))
+def _node_without_pod_cidrs(node: Object) -> list[Object]:
+    return _without_fields(node, ("metadata", "spec"), ("podCIDR", "podCIDRs"))
 
 
-def _without(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list[Object]:
+def _without_fields(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list[Object]:
     free += ("managedFields", "resourceVersion", "generation")
     return [{k: v for k, v in obj.get(part, {}).items() if v and k not in free} for part in parts]
 
 
-def _mark_lease(attempt: Attempt) -> None:
+def _mark_lease_node_only(attempt: AdmissionAttempt) -> None:
     """Add the annotation `wherry.io/node-only` to a SubnetLease if the writer is a node."""
-    if attempt.object and node_of(attempt.user):
+    if attempt.object and node_name_of_user(attempt.user):
         meta = attempt.object["metadata"]
         meta["annotations"] = {**meta.get("annotations", {}), NODE_ONLY: "true"}
 
 
-async def _why_not_lease(attempt: Attempt, view: View) -> str:
+async def _why_subnet_lease_denied(attempt: AdmissionAttempt, view: AdmissionView) -> str:
     """Return why a write of a SubnetLease is refused, "" if it is not (ADR 99)."""
-    node, old = node_of(attempt.user), attempt.old or {}
+    node, old = node_name_of_user(attempt.user), attempt.old or {}
     if attempt.user.name == _OVERLAY:
         marked = NODE_ONLY in old.get("metadata", {}).get("annotations", {})
         return f'only node "{old.get("node")}" may write its subnet lease' if marked else ""
     holders = {lease.get("node", "") for lease in (attempt.object, old) if lease}
     if not node or holders == {node}:
         return ""
-    if attempt.operation is Operation.DELETE:  # to take over the subnet of a node that is gone
+    if (
+        attempt.operation is AdmissionOperation.DELETE
+    ):  # to take over the subnet of a node that is gone
         holder = old.get("node")
         if not holder or await view.find(BUILT_IN[kinds.NODE], "", holder, fresh=True) is None:
             return ""

@@ -7,63 +7,74 @@ Source: kubernetes `plugin/pkg/admission/gc`.
 """
 
 from wherry.api import Object, kinds
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.verbs import RequestAttributes
 
 
-class OwnerReferencesPermissionEnforcement(Plugin):
+class OwnerReferencesPermissionEnforcement(AdmissionPlugin):
     """Refuses changes of `ownerReferences` that the user has no right to."""
 
-    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: kinds.Kind, subresource: str) -> bool:
         """Apply to writes of objects and of their status, which may carry metadata."""
-        return operation in (Operation.CREATE, Operation.UPDATE) and subresource in ("", "status")
+        return operation in (
+            AdmissionOperation.CREATE,
+            AdmissionOperation.UPDATE,
+        ) and subresource in ("", "status")
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Require `delete` on the object and `update` on the finalizers of newly blocked owners.
 
         An owner is blocked by an ownerReference with `blockOwnerDeletion`.
         """
-        new, old, request = _owners(attempt.object), _owners(attempt.old or {}), attempt.request
+        new, old, request = (
+            _owner_references(attempt.object),
+            _owner_references(attempt.old or {}),
+            attempt.request,
+        )
         if new == old:
             return
 
-        def require(verb: str, kind: kinds.Kind, part: str, name: str, what: str) -> None:
+        def require_permission(
+            verb: str, kind: kinds.Kind, part: str, name: str, what: str
+        ) -> None:
             namespace = request.namespace if kind.namespaced else ""
-            asked = Attributes(verb, kind.group, kind.version, kind.plural, part, namespace, name)
-            if not view.authorizer.decide(attempt.user, asked).allowed:
+            asked = RequestAttributes(
+                verb, kind.group, kind.version, kind.plural, part, namespace, name
+            )
+            if not view.authorizer.authorize(attempt.user, asked).allowed:
                 resource = f"{kind.plural}/{part}" if part else kind.plural
-                raise attempt.forbidden(
+                raise attempt.forbidden_error(
                     f'{what}: User "{attempt.user.name}" cannot {verb} resource "{resource}" '
                     f'in API group "{kind.group}"'
                 )
 
-        if attempt.operation is Operation.UPDATE:
+        if attempt.operation is AdmissionOperation.UPDATE:
             what = "cannot set an ownerRef on a resource you can't delete"
-            require("delete", request.resource.kind, "", request.name, what)
+            require_permission("delete", request.resource.kind, "", request.name, what)
         blocked = {each.get("uid") for each in old if each.get("blockOwnerDeletion")}
         for each in new:
             if not each.get("blockOwnerDeletion") or each.get("uid") in blocked:
                 continue
-            owner = view.catalogue.find(each["apiVersion"], each["kind"])
+            owner = view.catalogue.find_by_api_kind(each["apiVersion"], each["kind"])
             if owner is not None:
                 what = (
                     "cannot set blockOwnerDeletion if an ownerReference refers to a resource "
                     "you can't set finalizers on"
                 )
-                require("update", owner.kind, "finalizers", each["name"], what)
+                require_permission("update", owner.kind, "finalizers", each["name"], what)
             elif not _may_finalize_anything(attempt, view):
-                raise attempt.forbidden(
+                raise attempt.forbidden_error(
                     "cannot set blockOwnerDeletion in this case because cannot find RESTMapping "
                     f"for APIVersion {each['apiVersion']} Kind {each['kind']}"
                 )
 
 
-def _owners(obj: Object) -> list[Object]:
+def _owner_references(obj: Object) -> list[Object]:
     return obj.get("metadata", {}).get("ownerReferences") or []
 
 
-def _may_finalize_anything(attempt: Attempt, view: View) -> bool:
+def _may_finalize_anything(attempt: AdmissionAttempt, view: AdmissionView) -> bool:
     """Tell whether the user may update all finalizers, as the garbage collector may."""
-    anything = Attributes("update", "*", "*", "*", "finalizers", "", "*")
-    return view.authorizer.decide(attempt.user, anything).allowed
+    anything = RequestAttributes("update", "*", "*", "*", "finalizers", "", "*")
+    return view.authorizer.authorize(attempt.user, anything).allowed

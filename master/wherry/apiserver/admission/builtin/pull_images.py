@@ -7,35 +7,37 @@ from collections.abc import Iterator
 
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.kinds.rules import fields
 
 
-class AlwaysPullImages(Plugin):
+class AlwaysPullImages(AdmissionPlugin):
     """Sets every pull policy to Always in a pod that is new or gets a new image."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to writes of pods."""
-        return kind == kinds.POD and not subresource and operation is not Operation.DELETE
+        return kind == kinds.POD and not subresource and operation is not AdmissionOperation.DELETE
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Set every pull policy to Always if the pod has a new image."""
         if _has_new_image(attempt):
             attempt.object["spec"] = copy_json(attempt.object["spec"])
-            for _, holder, field in _policies(attempt.object):
+            for _, holder, field in _pull_policy_fields(attempt.object):
                 holder[field] = "Always"
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a pull policy other than Always, which a mutating webhook may have set."""
-        for path, holder, field in _policies(attempt.object) if _has_new_image(attempt) else ():
+        for path, holder, field in (
+            _pull_policy_fields(attempt.object) if _has_new_image(attempt) else ()
+        ):
             if holder.get(field) != "Always":
                 cause = fields.unsupported(f"{path}.{field}", holder.get(field, ""), ["Always"])
-                raise attempt.forbidden(f"{cause.field}: {cause.message}")
+                raise attempt.forbidden_error(f"{cause.field}: {cause.message}")
 
 
-def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
+def _pull_policy_fields(pod: Object) -> Iterator[tuple[str, Object, str]]:
     """Yield (field path, object, pull policy field name) for containers and image volumes."""
     for field in ("initContainers", "containers", "ephemeralContainers"):
         for index, container in enumerate(pod["spec"].get(field, ())):
@@ -45,9 +47,9 @@ def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
             yield f"spec.volumes[{index}].image", volume["image"], "pullPolicy"
 
 
-def _has_new_image(attempt: Attempt) -> bool:
+def _has_new_image(attempt: AdmissionAttempt) -> bool:
     return attempt.old is None or not _images(attempt.object) <= _images(attempt.old)
 
 
 def _images(pod: Object) -> set[str]:
-    return {holder.get("image", "") for _, holder, _ in _policies(pod)}
+    return {holder.get("image", "") for _, holder, _ in _pull_policy_fields(pod)}

@@ -28,118 +28,133 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.builtin.limited_resources import Configuration, uncovered
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.builtin.limited_resources import (
+    ResourceQuotaConfiguration,
+    missing_quota_message,
+)
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import Guard
+from wherry.apiserver.plan import TxnGuard
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.rules.formats import amount_of
-from wherry.kinds.usage import add, in_scope, missing, tracked, usage_of
+from wherry.kinds.rules.formats import quantity_value
+from wherry.kinds.usage import (
+    add_usage,
+    in_scope,
+    missing_resources_error,
+    tracked_resource_names,
+    usage_of,
+)
 from wherry.process.config_file import convert
-from wherry.store.kv import Compare, Put, Target
+from wherry.store.kv import Compare, CompareTarget, Put
 
 QUOTA: Final = BUILT_IN[kinds.RESOURCE_QUOTA]
 _MAY_GROW: Final = (kinds.PERSISTENT_VOLUME_CLAIM, kinds.POD, kinds.SERVICE)
 """The kinds whose quota usage can grow by an update."""
 
 
-class ExceededError(Exception):
+class QuotaExceededError(Exception):
     """A quota does not allow an object; the text says why."""
 
 
-def charged(
+def quota_with_usage_added(
     kind: Kind, obj: Object, old: Object | None, quota: Object, now: float
 ) -> Object | None:
     """Return the ResourceQuota with the object's usage added; None if it does not apply.
 
     Raises:
-        ExceededError: the quota does not allow the object.
+        QuotaExceededError: the quota does not allow the object.
     """
-    if not tracked(kind, quota["spec"].get("hard", {})) or not in_scope(kind, obj, quota):
+    if not tracked_resource_names(kind, quota["spec"].get("hard", {})) or not in_scope(
+        kind, obj, quota
+    ):
         return None
     name, status = quota["metadata"]["name"], quota.get("status", {})
     hard, used = status.get("hard", {}), status.get("used", {})
-    counted = tracked(kind, hard)
-    if kind == kinds.POD and (lacking := missing(obj, counted)):
-        raise ExceededError(f"failed quota: {name}: {lacking}")
+    counted = tracked_resource_names(kind, hard)
+    if kind == kinds.POD and (lacking := missing_resources_error(obj, counted)):
+        raise QuotaExceededError(f"failed quota: {name}: {lacking}")
     if unknown := [each for each in counted if each not in used]:
-        raise ExceededError(f"status unknown for quota: {name}, resources: {','.join(unknown)}")
+        raise QuotaExceededError(
+            f"status unknown for quota: {name}, resources: {','.join(unknown)}"
+        )
     usage = usage_of(kind, obj, now=now)
     if old is not None and in_scope(kind, old, quota):
-        usage = add(usage, usage_of(kind, old, now=now), -1)
-    asked = {each: usage[each] for each in counted if amount_of(usage.get(each, "0")) > 0}
+        usage = add_usage(usage, usage_of(kind, old, now=now), -1)
+    asked = {each: usage[each] for each in counted if quantity_value(usage.get(each, "0")) > 0}
     if old is not None and not asked:
         return None
-    after = add(used, asked)
-    if over := [each for each in asked if amount_of(after[each]) > amount_of(hard[each])]:
-        raise ExceededError(
-            f"exceeded quota: {name}, requested: {_shown(asked, over)}, "
-            f"used: {_shown(used, over)}, limited: {_shown(hard, over)}"
+    after = add_usage(used, asked)
+    if over := [each for each in asked if quantity_value(after[each]) > quantity_value(hard[each])]:
+        raise QuotaExceededError(
+            f"exceeded quota: {name}, requested: {_format_amounts(asked, over)}, "
+            f"used: {_format_amounts(used, over)}, limited: {_format_amounts(hard, over)}"
         )
     return {**quota, "status": {**status, "used": after}} if asked else quota
 
 
-def _shown(amounts: Mapping[str, str], names: list[str]) -> str:
+def _format_amounts(amounts: Mapping[str, str], names: list[str]) -> str:
     return ",".join(f"{name}={amounts[name]}" for name in names)
 
 
-class ResourceQuota(Plugin):
+class ResourceQuota(AdmissionPlugin):
     """Charges the quotas of a namespace for its new objects; this plugin runs last."""
 
     def __init__(self, clock: Clock, configuration: Object | None = None) -> None:
         self._clock = clock
         try:
-            self._configuration = convert(configuration or {}, Configuration)
+            self._configuration = convert(configuration or {}, ResourceQuotaConfiguration)
         except ValueError as error:
             raise ConfigError(f"the configuration of ResourceQuota: {error}") from error
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to the requests that can increase usage."""
         if not kind.namespaced or subresource not in ("", "resize"):
             return False
-        return operation is Operation.CREATE or (
-            operation is Operation.UPDATE and kind in _MAY_GROW
+        return operation is AdmissionOperation.CREATE or (
+            operation is AdmissionOperation.UPDATE and kind in _MAY_GROW
         )
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse an object that exceeds a quota; else charge the quota in the same transaction."""
-        if not _takes(attempt):
+        if not _increases_usage(attempt):
             return
         if attempt.fresh:  # another writer came first, perhaps to a quota
-            await view.catch_up()
+            await view.wait_for_cache_sync()
         try:
-            guards = self._charge(attempt, view)
+            guards = self._charge_quotas(attempt, view)
         except ForbiddenError:
             if attempt.fresh:
                 raise
-            await view.catch_up()
-            guards = self._charge(attempt, view)
+            await view.wait_for_cache_sync()
+            guards = self._charge_quotas(attempt, view)
         attempt.guards += guards
 
-    def _charge(self, attempt: Attempt, view: View) -> list[Guard]:
+    def _charge_quotas(self, attempt: AdmissionAttempt, view: AdmissionView) -> list[TxnGuard]:
         guards, request = [], attempt.request
         kind, now = request.resource.kind, self._clock.now()
-        entries = view.within(QUOTA, request.namespace)
+        entries = view.list_in_namespace(QUOTA, request.namespace)
         quotas = [orjson.loads(entry.object) for entry in entries]
-        limited = self._configuration.of(kind)
+        limited = self._configuration.limits_for_kind(kind)
         if limited and (
-            why := uncovered(limited, kind, attempt.object, attempt.old, quotas, now=now)
+            why := missing_quota_message(
+                limited, kind, attempt.object, attempt.old, quotas, now=now
+            )
         ):
-            raise attempt.forbidden(why)
+            raise attempt.forbidden_error(why)
         for entry, quota in zip(entries, quotas, strict=True):
             try:
-                new = charged(kind, attempt.object, attempt.old, quota, now)
-            except ExceededError as error:
+                new = quota_with_usage_added(kind, attempt.object, attempt.old, quota, now)
+            except QuotaExceededError as error:
                 raise refusal.forbidden(request.resource, request.name, str(error)) from error
             if new is not None:
-                compare = Compare(entry.key, Target.MOD, "=", entry.revision)
-                guards.append(Guard(compare, put=Put(entry.key, encode(new))))
+                compare = Compare(entry.key, CompareTarget.MOD, "=", entry.revision)
+                guards.append(TxnGuard(compare, put=Put(entry.key, encode(new))))
         return guards
 
 
-def _takes(attempt: Attempt) -> bool:
+def _increases_usage(attempt: AdmissionAttempt) -> bool:
     """Tell whether a request can increase quota usage.
 
     A pod update cannot, unless it is a resize or changes the quota scope by
@@ -152,14 +167,16 @@ def _takes(attempt: Attempt) -> bool:
     return ("activeDeadlineSeconds" in spec) != ("activeDeadlineSeconds" in was)
 
 
-def is_counted(request: ApiRequest, view: View) -> bool:
+def is_tracked_by_quota(request: ApiRequest, view: AdmissionView) -> bool:
     """Tell whether a ResourceQuota in the request's namespace tracks the request's kind."""
-    quotas = view.within(QUOTA, request.namespace) if request.namespace else ()
+    quotas = view.list_in_namespace(QUOTA, request.namespace) if request.namespace else ()
     kind = request.resource.kind
-    return any(tracked(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas)
+    return any(
+        tracked_resource_names(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas
+    )
 
 
-class Turns:
+class QuotaLocks:
     """Per-namespace locks that serialize this server's creations that a ResourceQuota counts.
 
     Each creation changes the quota's revision, so of a hundred concurrent creations all but one
@@ -170,11 +187,11 @@ class Turns:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     @asynccontextmanager
-    async def turn(self, namespace: str, view: View) -> AsyncIterator[None]:
+    async def lock_namespace(self, namespace: str, view: AdmissionView) -> AsyncIterator[None]:
         """Hold the namespace's creation lock; after waiting for it, let the cache catch up."""
         lock = self._locks.setdefault(namespace, asyncio.Lock())
         waited = lock.locked()
         async with lock:
             if waited:
-                await view.catch_up()
+                await view.wait_for_cache_sync()
             yield

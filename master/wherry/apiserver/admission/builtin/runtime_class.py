@@ -11,63 +11,66 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.rules.formats import amount_of
+from wherry.kinds.rules.formats import quantity_value
 
 _RUNTIME_CLASS: Final = BUILT_IN[kinds.RUNTIME_CLASS]
 
 
-class RuntimeClass(Plugin):
+class RuntimeClass(AdmissionPlugin):
     """Gives a new pod the overhead and scheduling rules of its RuntimeClass."""
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new pods."""
-        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+        return (operation, kind, subresource) == (AdmissionOperation.CREATE, kinds.POD, "")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Copy the RuntimeClass's overhead, nodeSelector and tolerations into the pod."""
-        spec, chosen = attempt.object["spec"], await _class_of(attempt, view)
+        spec, chosen = attempt.object["spec"], await _get_runtime_class(attempt, view)
         if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
             spec["overhead"] = overhead
         scheduling = chosen.get("scheduling", {})
         for key, value in scheduling.get("nodeSelector", {}).items():
             if (own := spec.setdefault("nodeSelector", {}).setdefault(key, value)) != value:
-                raise attempt.forbidden(
+                raise attempt.forbidden_error(
                     f"conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; "
                     f"pod.spec.nodeSelector[{key}] = {own}"
                 )
         for toleration in scheduling.get("tolerations", ()):
             there = spec.get("tolerations", ())
-            if not any(_covers(each, toleration) for each in there):
-                kept = [each for each in there if not _covers(toleration, each)]
+            if not any(_toleration_covers(each, toleration) for each in there):
+                kept = [each for each in there if not _toleration_covers(toleration, each)]
                 spec["tolerations"] = [*kept, toleration]
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a pod whose `spec.overhead` differs from its RuntimeClass's."""
-        own, chosen = attempt.object["spec"].get("overhead", {}), await _class_of(attempt, view)
+        own, chosen = (
+            attempt.object["spec"].get("overhead", {}),
+            await _get_runtime_class(attempt, view),
+        )
         if "overhead" in chosen:
-            if _amounts(own) != _amounts(chosen["overhead"].get("podFixed", {})):
+            if _parse_quantities(own) != _parse_quantities(chosen["overhead"].get("podFixed", {})):
                 why = "Pod's Overhead doesn't match RuntimeClass's defined Overhead"
-                raise attempt.forbidden(f"pod rejected: {why}")
+                raise attempt.forbidden_error(f"pod rejected: {why}")
         elif own:
             why = "Pod Overhead set without corresponding RuntimeClass defined Overhead"
-            raise attempt.forbidden(f"pod rejected: {why}")
+            raise attempt.forbidden_error(f"pod rejected: {why}")
 
 
-async def _class_of(attempt: Attempt, view: View) -> Object:
+async def _get_runtime_class(attempt: AdmissionAttempt, view: AdmissionView) -> Object:
     """Return the pod's RuntimeClass, {} if the pod names none; raise a 403 if it does not exist."""
     name = attempt.object["spec"].get("runtimeClassName")
     if not name:
         return {}
     found = await view.find(_RUNTIME_CLASS, "", name)
     if found is None:
-        raise attempt.forbidden(f'pod rejected: RuntimeClass "{name}" not found')
+        raise attempt.forbidden_error(f'pod rejected: RuntimeClass "{name}" not found')
     return dict(orjson.loads(found.object))
 
 
-def _covers(wide: Object, narrow: Object) -> bool:
+def _toleration_covers(wide: Object, narrow: Object) -> bool:
     """Tell whether the toleration `wide` tolerates all that `narrow` does, for at least as long.
 
     Then `narrow` is redundant, and its shorter `tolerationSeconds` would evict the pod early.
@@ -80,5 +83,5 @@ def _covers(wide: Object, narrow: Object) -> bool:
     )
 
 
-def _amounts(quantities: Mapping[str, str]) -> Object:
-    return {name: amount_of(text) for name, text in quantities.items()}
+def _parse_quantities(quantities: Mapping[str, str]) -> Object:
+    return {name: quantity_value(text) for name, text in quantities.items()}

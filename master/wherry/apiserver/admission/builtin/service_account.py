@@ -10,8 +10,8 @@ from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
 from wherry.apiserver.access.authorization.references import used_resources
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
 from wherry.kinds.rules import names
@@ -28,7 +28,7 @@ LIFETIME_S: Final = 3607
 _MODE: Final = 0o644
 
 
-class ServiceAccount(Plugin):
+class ServiceAccount(AdmissionPlugin):
     """Gives each pod a ServiceAccount, `default` if it names none, and that account's token.
 
     Source: kubernetes `plugin/pkg/admission/serviceaccount`.
@@ -37,30 +37,32 @@ class ServiceAccount(Plugin):
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to new pods."""
-        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+        return (operation, kind, subresource) == (AdmissionOperation.CREATE, kinds.POD, "")
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Give a new pod its ServiceAccount, the token volume and the `imagePullSecrets`."""
-        if _is_mirror(attempt.object):
+        if _is_mirror_pod(attempt.object):
             return
         spec = attempt.object.setdefault("spec", {})
         name = spec.get("serviceAccountName") or DEFAULT_ACCOUNT
         spec["serviceAccountName"] = spec["serviceAccount"] = name
-        account = await self._account(attempt, name, view)
+        account = await self._find_service_account(attempt, name, view)
         if account is None:
             where = f"{attempt.request.namespace}/{name}"
             why = f'serviceaccount "{name}" not found'
-            if faults := names.path_segment(name):
+            if faults := names.path_segment_errors(name):
                 why = f'invalid resource name "{name}": [{" ".join(faults)}]'
-            raise attempt.forbidden(f"error looking up service account {where}: {why}")
-        if wants_token(spec, account):
+            raise attempt.forbidden_error(f"error looking up service account {where}: {why}")
+        if should_mount_token(spec, account):
             mount_token(spec, generate_name(VOLUME_PREFIX, self._rng))
         if not spec.get("imagePullSecrets") and account.get("imagePullSecrets"):
             spec["imagePullSecrets"] = account["imagePullSecrets"]
 
-    async def _account(self, attempt: Attempt, name: str, view: View) -> dict[str, Any] | None:
+    async def _find_service_account(
+        self, attempt: AdmissionAttempt, name: str, view: AdmissionView
+    ) -> dict[str, Any] | None:
         """Return the ServiceAccount `name` of the request's namespace, None if it does not exist.
 
         The lookup of `default` is retried, since a controller creates that account.
@@ -74,12 +76,12 @@ class ServiceAccount(Plugin):
                 return account
         return None
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a mirror pod that refers to a ServiceAccount or Secret.
 
         A node creates mirror pods, and must not gain credentials through them.
         """
-        if not _is_mirror(attempt.object):
+        if not _is_mirror_pod(attempt.object):
             return
         spec = attempt.object["spec"]
         why = ""
@@ -88,10 +90,10 @@ class ServiceAccount(Plugin):
         elif "secrets" in used_resources(attempt.object):
             why = "a mirror pod may not reference secrets"
         if why:
-            raise attempt.forbidden(why)
+            raise attempt.forbidden_error(why)
 
 
-def wants_token(spec: Object, account: Object) -> bool:
+def should_mount_token(spec: Object, account: Object) -> bool:
     """Tell whether to mount the token, by the pod's or account's `automountServiceAccountToken`.
 
     The pod's value takes precedence; the default is true.
@@ -111,7 +113,7 @@ def mount_token(spec: Object, new_name: str) -> None:
         new_name: The name for the token volume, if the pod has none named `VOLUME_PREFIX`*.
     """
     volumes = spec.get("volumes", [])
-    there = next((v["name"] for v in volumes if _is_token(v)), None)
+    there = next((v["name"] for v in volumes if _is_token_volume(v)), None)
     needed = False
     for field in ("initContainers", "containers"):
         for container in spec.get(field, ()):
@@ -121,14 +123,14 @@ def mount_token(spec: Object, new_name: str) -> None:
                 container["volumeMounts"] = [*mounts, mount]
                 needed = True
     if needed and there is None:
-        spec["volumes"] = [*volumes, _volume(new_name)]
+        spec["volumes"] = [*volumes, _token_volume(new_name)]
 
 
-def _is_token(volume: Object) -> bool:
+def _is_token_volume(volume: Object) -> bool:
     return volume.get("name", "").startswith(VOLUME_PREFIX) and "projected" in volume
 
 
-def _volume(name: str) -> Object:
+def _token_volume(name: str) -> Object:
     namespace = {
         "path": "namespace",
         "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"},
@@ -141,5 +143,5 @@ def _volume(name: str) -> Object:
     return {"name": name, "projected": {"sources": sources, "defaultMode": _MODE}}
 
 
-def _is_mirror(pod: dict[str, Any]) -> bool:
+def _is_mirror_pod(pod: dict[str, Any]) -> bool:
     return MIRROR in pod["metadata"].get("annotations", {})

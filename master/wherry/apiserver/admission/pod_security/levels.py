@@ -17,7 +17,7 @@ PREFIX: Final = "pod-security.kubernetes.io/"
 _VERSION: Final = re.compile(r"latest|v1\.(?:0|[1-9][0-9]*)")
 
 
-class Standard(NamedTuple):
+class SecurityStandard(NamedTuple):
     """A Pod Security level and the Kubernetes version that defines it, such as `baseline:v1.30`."""
 
     level: str = "privileged"
@@ -31,21 +31,23 @@ class Standard(NamedTuple):
         """Return the level's rank: 0 for `privileged`, higher for stricter levels."""
         return checks.LEVELS.index(self.level)
 
-    def violations(self, pod: Object) -> dict[str, str]:
+    def find_violations(self, pod: Object) -> dict[str, str]:
         """Return the pod's violations of this standard, as details by reason."""
         minor = sys.maxsize if self.version == "latest" else int(self.version.removeprefix("v1."))
-        return checks.violations(pod, self.level, minor)
+        return checks.find_violations(pod, self.level, minor)
 
 
-class Policy(NamedTuple):
+class NamespacePolicy(NamedTuple):
     """A namespace's Pod Security standards for the modes enforce, audit and warn."""
 
-    enforce: Standard = Standard()
-    audit: Standard = Standard()
-    warn: Standard = Standard()
+    enforce: SecurityStandard = SecurityStandard()
+    audit: SecurityStandard = SecurityStandard()
+    warn: SecurityStandard = SecurityStandard()
 
 
-def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, list[Cause]]:
+def read_policy(
+    labels: Mapping[str, str], defaults: NamespacePolicy
+) -> tuple[NamespacePolicy, list[Cause]]:
     """Return the Pod Security policy in a namespace's labels, and the errors in those labels.
 
     An unknown level counts as `restricted` for enforce, and as `privileged` for audit and warn.
@@ -54,7 +56,7 @@ def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, li
     """
     wrong: list[Cause] = []
     standards = []
-    for mode, default in zip(Policy._fields, defaults, strict=True):
+    for mode, default in zip(NamespacePolicy._fields, defaults, strict=True):
         key = PREFIX + mode
         level, version = (
             labels.get(key, default.level),
@@ -68,17 +70,19 @@ def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, li
             detail = 'must be "latest" or "v1.x"'
             wrong.append(fields.invalid(f"metadata.labels[{key}-version]", version, detail))
             version = "latest"
-        standards.append(Standard(level, version))
+        standards.append(SecurityStandard(level, version))
     enforce, audit, warn = standards
     chosen = labels.get(f"{PREFIX}enforce") == enforce.level
     if is_fenced(labels) and not enforce.strictness:
-        enforce, chosen = Standard("baseline"), True
+        enforce, chosen = SecurityStandard("baseline"), True
     follows = chosen and f"{PREFIX}warn" not in labels
     if follows and enforce.strictness > warn.strictness:
         warn = (
-            Standard(enforce.level, warn.version) if f"{PREFIX}warn-version" in labels else enforce
+            SecurityStandard(enforce.level, warn.version)
+            if f"{PREFIX}warn-version" in labels
+            else enforce
         )
-    return Policy(enforce, audit, warn), wrong
+    return NamespacePolicy(enforce, audit, warn), wrong
 
 
 class Exemptions(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
@@ -92,7 +96,9 @@ class Exemptions(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fie
 _Label = Literal["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"]
 
 
-class Configuration(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+class PodSecurityConfiguration(
+    msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True
+):
     """A PodSecurityConfiguration."""
 
     api_version: str = ""
@@ -101,12 +107,12 @@ class Configuration(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_
     exemptions: Exemptions = Exemptions()
 
     def __post_init__(self) -> None:
-        self.policy()
+        self.default_policy()
 
-    def policy(self) -> Policy:
+    def default_policy(self) -> NamespacePolicy:
         """Return the default Pod Security policy, for a namespace without Pod Security labels."""
         labels = {PREFIX + key: value for key, value in self.defaults.items() if value}
-        policy, wrong = read_policy({f"{PREFIX}warn": "privileged"} | labels, Policy())
+        policy, wrong = read_policy({f"{PREFIX}warn": "privileged"} | labels, NamespacePolicy())
         if wrong:
             raise ValueError(f"defaults: {wrong[0].message}")
         return policy

@@ -7,7 +7,7 @@ from typing import Any
 from wherry.api import Object
 
 
-def dig(value: Any, *path: str) -> Any:
+def get_nested(value: Any, *path: str) -> Any:
     """Return a nested field, None if it is absent."""
     for name in path:
         if value is None:
@@ -16,19 +16,19 @@ def dig(value: Any, *path: str) -> Any:
     return value
 
 
-def quoted(items: Iterable[object]) -> str:
+def join_quoted(items: Iterable[object]) -> str:
     """Return the items quoted and joined by commas: `"a", "b"`."""
     return ", ".join(f'"{item}"' for item in items)
 
 
-def plural(noun: str, items: Collection[object]) -> str:
+def pluralize(noun: str, items: Collection[object]) -> str:
     """Return `noun` for exactly one item, else `noun` with an "s"."""
     return noun if len(items) == 1 else f"{noun}s"
 
 
-def named(noun: str, names: Collection[str]) -> str:
+def noun_with_names(noun: str, names: Collection[str]) -> str:
     """Return `noun`, in the plural if needed, and the quoted names: `containers "a", "b"`."""
-    return f"{plural(noun, names)} {quoted(names)}"
+    return f"{pluralize(noun, names)} {join_quoted(names)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,52 +43,56 @@ class Offenders:
         return bool(self.values)
 
     def __str__(self) -> str:
-        containers = [named("container", self.containers)] if self.containers else []
+        containers = [noun_with_names("container", self.containers)] if self.containers else []
         return " and ".join(["pod", *containers] if self.pod else containers)
 
 
-class Pod:
+class CheckedPod:
     """A pod or pod template, and the minor version of the Pod Security Standards to check it by."""
 
     def __init__(self, obj: Object, minor: int) -> None:
         self.minor = minor
         self.spec: Object = obj.get("spec", {})
-        self.annotations: dict[str, str] = dig(obj, "metadata", "annotations") or {}
-        self.containers = containers_of(obj)
-        self.on_windows = minor >= 25 and dig(self.spec, "os", "name") == "windows"
+        self.annotations: dict[str, str] = get_nested(obj, "metadata", "annotations") or {}
+        self.containers = all_containers(obj)
+        self.on_windows = minor >= 25 and get_nested(self.spec, "os", "name") == "windows"
         """Windows pods are exempt from the checks of Linux settings."""
         self.in_user_namespace = minor >= 35 and self.spec.get("hostUsers") is False
         """With `hostUsers: false`, root in the pod is not root on the node."""
 
-    def offenders(self, forbidden: Callable[[Object], Collection[object]]) -> Offenders:
+    def find_offenders(self, forbidden: Callable[[Object], Collection[object]]) -> Offenders:
         """Collect the forbidden values that the pod's spec and each container set."""
         of_pod = forbidden(self.spec)
         found = [(each["name"], bad) for each in self.containers if (bad := forbidden(each))]
         values = {*of_pod, *(value for _, bad in found for value in bad)}
         return Offenders(bool(of_pod), [name for name, _ in found], sorted(map(str, values)))
 
-    def setting(self, path: str, is_forbidden: Callable[[Any], object]) -> Offenders:
+    def offenders_for_field(self, path: str, is_forbidden: Callable[[Any], object]) -> Offenders:
         """Return the pod and containers that set `securityContext.<path>` to a forbidden value."""
         steps = path.split(".")
 
-        def forbidden(owner: Object) -> list[object]:
-            value = dig(owner, "securityContext", *steps)
+        def forbidden_values(owner: Object) -> list[object]:
+            value = get_nested(owner, "securityContext", *steps)
             return [value] if value is not None and is_forbidden(value) else []
 
-        return self.offenders(forbidden)
+        return self.find_offenders(forbidden_values)
 
-    def lacking(self, field: str, passes: Callable[[Any], object] = bool) -> str:
+    def containers_failing(self, field: str, passes: Callable[[Any], object] = bool) -> str:
         """Name the containers whose `securityContext.<field>` fails `passes`: `container "a"`.
 
         Return "" if no container fails, or if the value in the pod's own `securityContext` passes.
         """
-        if passes(dig(self.spec, "securityContext", field)):
+        if passes(get_nested(self.spec, "securityContext", field)):
             return ""
-        names = [c["name"] for c in self.containers if not passes(dig(c, "securityContext", field))]
-        return named("container", names) if names else ""
+        names = [
+            c["name"]
+            for c in self.containers
+            if not passes(get_nested(c, "securityContext", field))
+        ]
+        return noun_with_names("container", names) if names else ""
 
 
-def containers_of(obj: Object) -> list[Object]:
+def all_containers(obj: Object) -> list[Object]:
     """Return a pod's init containers, regular containers and ephemeral containers."""
     spec = obj.get("spec", {})
     fields = ("initContainers", "containers", "ephemeralContainers")

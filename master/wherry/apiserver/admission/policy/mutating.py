@@ -8,17 +8,17 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
-from wherry.apiserver.admission.chain import Attempt, Operation
-from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
+from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request, replace_object
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.apply.merge import merge
-from wherry.apiserver.apply.typed import problems
-from wherry.apiserver.apply.types import DEDUCED, Shape, Type, type_of
+from wherry.apiserver.apply.typed import find_schema_errors
+from wherry.apiserver.apply.types import DEDUCED, MergeShape, MergeType, merge_type_of
 from wherry.apiserver.bodies.patch import FailedTestError, copy_json, json_patch
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import MUTATIONS
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.resource import Resource
 
@@ -28,13 +28,13 @@ class MutatingAdmissionPolicy(PolicyPlugin):
 
     configured_by = BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING]
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Run the policies in the order of their names; each sees the changes before it."""
-        if attempt.operation is Operation.DELETE:
+        if attempt.operation is AdmissionOperation.DELETE:
             return
-        invocations, denials = await self.select(attempt, view)
+        invocations, denials = await self.select_invocations(attempt, view)
         for invocation in invocations:
-            errors = await _invoke(invocation, attempt, view)
+            errors = await _apply_policy(invocation, attempt, view)
             if invocation.policy.fails_closed:
                 denials += [Denial(invocation.policy, invocation.binding, why) for why in errors]
         if denials:
@@ -45,43 +45,51 @@ class MutatingAdmissionPolicy(PolicyPlugin):
             )
 
 
-async def _invoke(invocation: Invocation, attempt: Attempt, view: View) -> list[str]:
+async def _apply_policy(
+    invocation: PolicyInvocation, attempt: AdmissionAttempt, view: AdmissionView
+) -> list[str]:
     """Apply a policy's mutations, and return the errors of those that failed."""
     policy, params = invocation.policy, invocation.params
     key = ("policy", invocation.binding.name, params["metadata"]["name"] if params else "")
-    if not attempt.is_due(key):
+    if not attempt.runs_in_this_round(key):
         return []
     try:
         asked = await admission_request(attempt, invocation.version, view)
-        if not policy.expressions.matches(await invocation.activation(asked, attempt, view)):
+        if not policy.expressions.match_conditions_hold(
+            await invocation.build_activation(asked, attempt, view)
+        ):
             return []
     except (ExpressionError, StatusError) as error:
         return [str(error)]
-    errors, budget = [], Budget()
+    errors, budget = [], CostBudget()
     for mutation in policy.spec.get("mutations", ()):
         try:
-            await _mutate(mutation, invocation, attempt, view, budget)
+            await _apply_mutation(mutation, invocation, attempt, view, budget)
         except (ExpressionError, StatusError) as error:
             errors.append(str(error))
     if policy.spec.get("reinvocationPolicy") == "IfNeeded":
-        attempt.may_reinvoke(key)
+        attempt.record_for_reinvocation(key)
     return errors
 
 
-async def _mutate(
-    mutation: Object, invocation: Invocation, attempt: Attempt, view: View, budget: Budget
+async def _apply_mutation(
+    mutation: Object,
+    invocation: PolicyInvocation,
+    attempt: AdmissionAttempt,
+    view: AdmissionView,
+    budget: CostBudget,
 ) -> None:
     if mutation.get("patchType") not in MUTATIONS:  # an earlier release did not validate it
         raise ExpressionError(f'unsupported patchType "{mutation.get("patchType", "")}"')
     field, purpose = MUTATIONS[mutation["patchType"]]
     asked = await admission_request(attempt, invocation.version, view)
-    activation = await invocation.activation(asked, attempt, view)
+    activation = await invocation.build_activation(asked, attempt, view)
     text = mutation.get(field, {}).get("expression", "")
     value = _as_json(invocation.policy.expressions.evaluate(text, purpose, activation, budget))
     if field == "jsonPatch":
-        changed = _patched(asked["object"], value)
+        changed = _apply_json_patch(asked["object"], value)
     else:
-        changed = _applied(asked, value, invocation.version)
+        changed = _merge_apply_configuration(asked, value, invocation.version)
     if changed != asked["object"]:
         await replace_object(attempt, changed, invocation.version, view)
 
@@ -94,7 +102,7 @@ def _as_json(value: Any) -> Any:
     return orjson.loads(raw)
 
 
-def _patched(obj: Object, operations: Any) -> Object:
+def _apply_json_patch(obj: Object, operations: Any) -> Object:
     try:
         return json_patch(obj, operations)
     except FailedTestError:
@@ -105,15 +113,15 @@ def _patched(obj: Object, operations: Any) -> Object:
         ) from error
 
 
-def _applied(asked: Object, configuration: Any, version: Resource) -> Object:
+def _merge_apply_configuration(asked: Object, configuration: Any, version: Resource) -> Object:
     gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
     custom = version.custom if gvk[2] == version.kind.kind else None  # not for its Scale
     if not isinstance(configuration, dict):
         raise ExpressionError("invalid ApplyConfiguration: the value is not an Object")
-    if wrong := problems(configuration, gvk, custom):
+    if wrong := find_schema_errors(configuration, gvk, custom):
         raise ExpressionError(f"failed to convert patch object to typed object: {', '.join(wrong)}")
-    typ = type_of(gvk, custom)
-    if atomic := ", ".join(_atomic(configuration, typ, "")):
+    typ = merge_type_of(gvk, custom)
+    if atomic := ", ".join(_atomic_field_paths(configuration, typ, "")):
         raise ExpressionError(
             f"invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
         )
@@ -121,16 +129,16 @@ def _applied(asked: Object, configuration: Any, version: Resource) -> Object:
     return merged
 
 
-def _atomic(value: Any, typ: Type, path: str) -> Iterator[str]:
+def _atomic_field_paths(value: Any, typ: MergeType, path: str) -> Iterator[str]:
     """Yield the paths of the atomic lists, maps and structs in an ApplyConfiguration.
 
     Merging such a value would silently replace the object's own value as a whole.
     """
-    if isinstance(value, dict | list) and typ.shape is Shape.LEAF:
+    if isinstance(value, dict | list) and typ.shape is MergeShape.LEAF:
         yield path
-    elif isinstance(value, dict) and typ.shape is Shape.STRUCT:
+    elif isinstance(value, dict) and typ.shape is MergeShape.STRUCT:
         for name, item in value.items():
-            yield from _atomic(item, typ.child(name) or DEDUCED, f"{path}.{name}")
+            yield from _atomic_field_paths(item, typ.child_type(name) or DEDUCED, f"{path}.{name}")
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            yield from _atomic(item, typ.element or DEDUCED, f"{path}[{index}]")
+            yield from _atomic_field_paths(item, typ.element or DEDUCED, f"{path}[{index}]")

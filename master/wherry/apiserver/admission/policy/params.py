@@ -8,9 +8,9 @@ from wherry.api import Object, kinds
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.verbs import RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
@@ -23,27 +23,27 @@ POLICY_OF: Final = {
 KINDS: Final = frozenset({*POLICY_OF, *POLICY_OF.values()})
 
 
-def _served(param_kind: Object, view: View) -> Resource | None:
-    row = view.catalogue.find(param_kind["apiVersion"], param_kind["kind"])
+def _find_watchable_resource(param_kind: Object, view: AdmissionView) -> Resource | None:
+    row = view.catalogue.find_by_api_kind(param_kind["apiVersion"], param_kind["kind"])
     return row if row is not None and "watch" in row.verbs else None
 
 
-def resource_of(policy: Object, view: View) -> Resource | None:
+def param_resource(policy: Object, view: AdmissionView) -> Resource | None:
     """Return the resource that a policy's `paramKind` names, None if the policy has none.
 
     Raises:
         BadRequestError: the kind is not served.
     """
     named = policy.get("paramKind")
-    row = _served(named, view) if named else None
+    row = _find_watchable_resource(named, view) if named else None
     if named and row is None:
         address = f"{named['apiVersion']}, Kind={named['kind']}"
         raise BadRequestError(f"failed to find resource referenced by paramKind: '{address}'")
     return row
 
 
-async def collect(
-    row: Resource | None, ref: Object | None, namespace: str, view: View
+async def collect_params(
+    row: Resource | None, ref: Object | None, namespace: str, view: AdmissionView
 ) -> list[Object | None]:
     """Return the objects that the `paramRef` `ref` selects, one for each run of the policy.
 
@@ -65,33 +65,35 @@ async def collect(
         raise BadRequestError(
             "paramRef.namespace must not be provided for a cluster-scoped `paramKind`"
         )
-    stored = view.catalogue.of(row.stored_as) if row.stored_as else row
+    stored = view.catalogue.resource_for(row.stored_as) if row.stored_as else row
     if ref.get("name"):
         found = await view.find(stored, namespace, ref["name"])
         entries = [] if found is None else [found]
     else:
         selector = compile_selector(ref.get("selector", {}))
         entries = [
-            e for e in view.within(stored, namespace) if selector.matches(e.index.metadata.labels)
+            e
+            for e in view.list_in_namespace(stored, namespace)
+            if selector.matches(e.index.metadata.labels)
         ]
     if not entries and ref.get("parameterNotFoundAction") == "Deny":
         raise BadRequestError(
             "no params found for policy binding with `Deny` parameterNotFoundAction"
         )
-    return [*await view.shown(row, entries)]
+    return [*await view.decode_in_version(row, entries)]
 
 
-class ParamAccess(Plugin):
+class ParamAccess(AdmissionPlugin):
     """Requires that the author of an admission policy or binding can read its parameters.
 
     Otherwise a `messageExpression` would show them any Secret.
     """
 
-    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
         """Apply to writes of policies and bindings."""
-        return kind in KINDS and operation is not Operation.DELETE and not subresource
+        return kind in KINDS and operation is not AdmissionOperation.DELETE and not subresource
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a new or changed `paramKind` or `paramRef` whose objects the user cannot read."""
         resource = attempt.request.resource
         spec, old = attempt.object["spec"], (attempt.old or {}).get("spec", {})
@@ -112,10 +114,12 @@ class ParamAccess(Plugin):
                 if named
                 else "all groups, versions and resources"
             )
-        row = _served(named, view) if named else None
+        row = _find_watchable_resource(named, view) if named else None
         group = named["apiVersion"].rpartition("/")[0] if named else "*"
-        reading = Attributes(verb, group, "*", row.kind.plural if row else "*", "", namespace, name)
-        if not view.authorizer.decide(attempt.user, reading).allowed:
+        reading = RequestAttributes(
+            verb, group, "*", row.kind.plural if row else "*", "", namespace, name
+        )
+        if not view.authorizer.authorize(attempt.user, reading).allowed:
             why = f'user {attempt.user.name} must have "{verb}" permission on {what}'
             raise refusal.invalid(
                 resource, attempt.request.name, [fields.forbidden(f"spec.{field}", why)]

@@ -8,13 +8,13 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError, error_from_status
-from wherry.apiserver.admission.chain import Attempt
-from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
+from wherry.apiserver.admission.chain import AdmissionAttempt
+from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request
-from wherry.apiserver.admission.view import View
+from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, VALIDATION, Purpose
-from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, VALIDATION, ExpressionPurpose
+from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.cel.message import as_message
 from wherry.kinds.cel.program import Activation
@@ -24,7 +24,7 @@ _LONGEST_ANNOTATION: Final = 10 * 1024
 
 
 @dataclass(slots=True)
-class _Outcome:
+class _PolicyResults:
     """The results of all policies for one request."""
 
     denials: list[Denial]
@@ -38,10 +38,10 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
 
     configured_by = BUILT_IN[kinds.VALIDATING_ADMISSION_POLICY_BINDING]
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Run every matching policy, so that each can warn and audit; raise the first denial."""
-        invocations, denials = await self.select(attempt, view)
-        outcome = _Outcome(denials)
+        invocations, denials = await self.select_invocations(attempt, view)
+        outcome = _PolicyResults(denials)
         for invocation in invocations:
             try:
                 asked = await admission_request(attempt, invocation.version, view)
@@ -50,71 +50,77 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
                     why = f"failed to configure binding: failed to convert object version: {error}"
                     denials.append(Denial(invocation.policy, invocation.binding, why))
             else:
-                _Run(invocation, await invocation.activation(asked, attempt, view), outcome).run()
+                _PolicyEvaluation(
+                    invocation, await invocation.build_activation(asked, attempt, view), outcome
+                ).run()
         for warning in outcome.warnings:
-            attempt.request.advise(warning)
+            attempt.request.add_advisory_warning(warning)
         for key, values in outcome.annotations.items():
-            attempt.request.annotate(key, ", ".join(dict.fromkeys(values)))
+            attempt.request.add_audit_annotation(key, ", ".join(dict.fromkeys(values)))
         if outcome.audited:
-            attempt.request.annotate(_FAILURES, orjson.dumps(outcome.audited).decode())
+            attempt.request.add_audit_annotation(_FAILURES, orjson.dumps(outcome.audited).decode())
         if denials:
-            raise _refusal(attempt, denials[0])
+            raise _denial_error(attempt, denials[0])
 
 
-def _refusal(attempt: Attempt, denial: Denial) -> StatusError:
+def _denial_error(attempt: AdmissionAttempt, denial: Denial) -> StatusError:
     """Return the API error for a policy's denial.
 
     As in Kubernetes, the message says "is forbidden" whatever the denial's `reason`.
     """
     message = f"ValidatingAdmissionPolicy {denial}"
-    error = attempt.forbidden(message)
+    error = attempt.forbidden_error(message)
     error.causes = (Cause("", message),)
     return error_from_status(error.to_status() | {"reason": denial.reason})
 
 
-class _Run:
-    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to `_Outcome`."""
+class _PolicyEvaluation:
+    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to `_PolicyResults`."""
 
-    def __init__(self, invocation: Invocation, activation: Activation, outcome: _Outcome) -> None:
+    def __init__(
+        self, invocation: PolicyInvocation, activation: Activation, outcome: _PolicyResults
+    ) -> None:
         self._policy, self._binding = invocation.policy, invocation.binding
         self._activation = activation
         self._outcome = outcome
-        self._budget = Budget()
+        self._budget = CostBudget()
 
     def run(self) -> None:
         try:
-            if not self._policy.expressions.matches(self._activation):
+            if not self._policy.expressions.match_conditions_hold(self._activation):
                 return
         except ExpressionError as error:
-            self._errored(0, error)
+            self._record_evaluation_error(0, error)
             return
         for index, validation in enumerate(self._policy.spec.get("validations", ())):
             try:
-                if self._value(validation["expression"], VALIDATION) is not True:
-                    self._failed(
-                        index, self._message(validation), validation.get("reason", "Invalid")
+                if self._evaluate_expression(validation["expression"], VALIDATION) is not True:
+                    self._record_failure(
+                        index,
+                        self._failure_message(validation),
+                        validation.get("reason", "Invalid"),
                     )
             except ExpressionError as error:
-                self._errored(index, error)
+                self._record_evaluation_error(index, error)
         for annotation in self._policy.spec.get("auditAnnotations", ()):
-            self._annotate(annotation)
+            self._add_audit_annotation(annotation)
 
-    def _value(self, text: str, purpose: Purpose) -> Any:
+    def _evaluate_expression(self, text: str, purpose: ExpressionPurpose) -> Any:
         return self._policy.expressions.evaluate(text, purpose, self._activation, self._budget)
 
-    def _message(self, validation: Object) -> str:
+    def _failure_message(self, validation: Object) -> str:
         computed = ""
         if text := validation.get("messageExpression"):
             with suppress(ExpressionError):
-                computed = as_message(self._value(text, MESSAGE))
+                computed = as_message(self._evaluate_expression(text, MESSAGE))
         written: str = validation.get("message", "").strip()
         return computed or written or f"failed expression: {validation['expression'].strip()}"
 
-    def _errored(self, index: int, error: ExpressionError) -> None:
+    def _record_evaluation_error(self, index: int, error: ExpressionError) -> None:
         if self._policy.fails_closed:
-            self._failed(index, str(error), "Invalid")
+            self._record_failure(index, str(error), "Invalid")
 
-    def _failed(self, index: int, message: str, reason: str) -> None:
+    def _record_failure(self, index: int, message: str, reason: str) -> None:
         policy, binding = self._policy, self._binding
         actions = binding.spec.get("validationActions", ())
         if "Deny" in actions:
@@ -130,9 +136,9 @@ class _Run:
                 entry | {"expressionIndex": index, "validationActions": actions}
             )
 
-    def _annotate(self, annotation: Object) -> None:
+    def _add_audit_annotation(self, annotation: Object) -> None:
         try:
-            value = self._value(annotation["valueExpression"], ANNOTATION)
+            value = self._evaluate_expression(annotation["valueExpression"], ANNOTATION)
         except ExpressionError as error:
             if self._policy.fails_closed:
                 self._outcome.denials.append(Denial(self._policy, self._binding, str(error)))

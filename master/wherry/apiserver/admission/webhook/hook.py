@@ -3,7 +3,7 @@
 The registry may need several attempts for one write, and a webhook must not notice the retries:
 
 * The first attempt builds on a cached object. A webhook is never sent that possibly stale object:
-  `_StaleError` makes the registry read the store first.
+  `_StaleObjectError` makes the registry read the store first.
 * A response is cached for the request, so the same AdmissionRequest is not sent twice. The webhook
   is called again only if another client has changed the object.
 """
@@ -20,13 +20,18 @@ import orjson
 from wherry.api import Object
 from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt
+from wherry.apiserver.admission.chain import AdmissionAttempt
 from wherry.apiserver.admission.expressions import match_conditions
-from wherry.apiserver.admission.matching import Matcher
+from wherry.apiserver.admission.matching import RequestMatcher
 from wherry.apiserver.admission.review import admission_request
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.admission.webhook.response import GROUP, DeniedError, Response, read_response
-from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.webhook.response import (
+    GROUP,
+    AdmissionResponse,
+    DeniedError,
+    read_response,
+)
+from wherry.apiserver.tunnel.outbound import OutboundClient
 from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.resource import Resource
 from wherry.system.name import new_uid
@@ -37,11 +42,11 @@ _QUIET_S: Final = 600.0
 """After a failure of a webhook was logged, further ones are only counted for so long."""
 
 
-class _StaleError(ConflictError):
+class _StaleObjectError(ConflictError):
     """The old object from the cache was stale; the write is repeated with a fresh one."""
 
 
-class Hook:
+class Webhook:
     """One entry of `webhooks` in a Mutating- or ValidatingWebhookConfiguration.
 
     An old release may have stored the entry without defaults.
@@ -54,11 +59,11 @@ class Hook:
         self.spec = spec
         self.key = (self.mutating, self.configuration, orjson.dumps(spec))
         self.fails_open: bool = spec.get("failurePolicy") == "Ignore"
-        self._matcher = Matcher(spec, spec.get("rules", ()))
+        self._matcher = RequestMatcher(spec, spec.get("rules", ()))
         self._logged_s = -math.inf
         self._unlogged = 0
 
-    def failed(self, why: str, now_s: float) -> None:
+    def log_failure(self, why: str, now_s: float) -> None:
         """Log a failed webhook call; within ten minutes of the last log line, only count it."""
         if now_s - self._logged_s < _QUIET_S:
             self._unlogged += 1
@@ -70,7 +75,9 @@ class Hook:
         )
         self._logged_s, self._unlogged = now_s, 0
 
-    async def invocation(self, attempt: Attempt, view: View) -> "Invocation | None":
+    async def match_request(
+        self, attempt: AdmissionAttempt, view: AdmissionView
+    ) -> "WebhookInvocation | None":
         """Return the invocation of the webhook, None if the request does not match.
 
         Raises:
@@ -87,36 +94,38 @@ class Hook:
         except ExpressionError as error:
             if self.fails_open:
                 return None
-            raise attempt.forbidden(str(error)) from error
+            raise attempt.forbidden_error(str(error)) from error
         if attempt.request.dry_run and self.spec.get("sideEffects") not in ("None", "NoneOnDryRun"):
             raise BadRequestError(f'admission webhook "{self.name}" does not support dry run')
         if attempt.old is not None and not attempt.fresh:
-            raise _StaleError(refusal.MODIFIED)
-        return Invocation(self, version, asked)
+            raise _StaleObjectError(refusal.MODIFIED)
+        return WebhookInvocation(self, version, asked)
 
 
 @dataclass(frozen=True, slots=True)
-class Invocation:
+class WebhookInvocation:
     """A webhook, the version in which it matched, and the AdmissionRequest in that version."""
 
-    hook: Hook
+    hook: Webhook
     version: Resource
     asked: Object
 
 
-def hooks_of(configuration: Object) -> list[Hook]:
+def parse_webhooks(configuration: Object) -> list[Webhook]:
     """Return the webhooks of a configuration, in their order."""
-    return [Hook(configuration, spec) for spec in configuration.get("webhooks", ())]
+    return [Webhook(configuration, spec) for spec in configuration.get("webhooks", ())]
 
 
-class Caller:
+class WebhookCaller:
     """Calls webhooks; `rng` makes the uids of the requests."""
 
-    def __init__(self, outbound: Outbound, rng: Random) -> None:
+    def __init__(self, outbound: OutboundClient, rng: Random) -> None:
         self._outbound = outbound
         self._rng = rng
 
-    async def call(self, invocation: Invocation, attempt: Attempt) -> Response | None:
+    async def call(
+        self, invocation: WebhookInvocation, attempt: AdmissionAttempt
+    ) -> AdmissionResponse | None:
         """Call a webhook and return its allowing response; None for an ignored failure.
 
         A failed call is ignored if the webhook's `failurePolicy` is Ignore.
@@ -129,24 +138,24 @@ class Caller:
         question = (hook.key, orjson.dumps(invocation.asked))
         if question not in attempt.memory:
             try:
-                attempt.memory[question] = await self._ask(hook, invocation.asked)
+                attempt.memory[question] = await self._send_review(hook, invocation.asked)
             except UnavailableError as error:
                 why = f'failed calling webhook "{hook.name}": {error}'
-                hook.failed(why, asyncio.get_running_loop().time())
+                hook.log_failure(why, asyncio.get_running_loop().time())
                 if not hook.fails_open:
-                    raise refusal.internal(why) from error
+                    raise refusal.internal_error(why) from error
                 attempt.memory[question] = None
-        response: Response | None = attempt.memory[question]
+        response: AdmissionResponse | None = attempt.memory[question]
         if response is not None:
             for key, value in (response.audit_annotations or {}).items():
-                attempt.request.annotate(f"{hook.name}/{key}", value or "")
+                attempt.request.add_audit_annotation(f"{hook.name}/{key}", value or "")
             for warning in response.bounded_warnings():
-                attempt.request.advise(warning)
+                attempt.request.add_advisory_warning(warning)
             if not response.allowed:
                 raise DeniedError(hook.name, response)
         return response
 
-    async def _ask(self, hook: Hook, asked: Object) -> Response:
+    async def _send_review(self, hook: Webhook, asked: Object) -> AdmissionResponse:
         known = [v for v in hook.spec.get("admissionReviewVersions", ()) if v in _VERSIONS]
         if not known:
             raise UnavailableError("webhook does not accept known AdmissionReview versions")
@@ -158,7 +167,9 @@ class Caller:
         }
         config, timeout_s = hook.spec.get("clientConfig", {}), hook.spec.get("timeoutSeconds", 10)
         try:
-            body = await self._outbound.post(config, orjson.dumps(review), timeout_s=timeout_s)
+            body = await self._outbound.post_to_webhook(
+                config, orjson.dumps(review), timeout_s=timeout_s
+            )
         except UnavailableError as error:
             raise UnavailableError(f"failed to call webhook: {error}") from error
         return read_response(body, uid, known[0], mutating=hook.mutating)

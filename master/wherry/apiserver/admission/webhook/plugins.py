@@ -13,48 +13,60 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import StatusError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, DynamicPlugin
+from wherry.apiserver.admission.chain import AdmissionAttempt, DynamicPlugin
 from wherry.apiserver.admission.review import replace_object
-from wherry.apiserver.admission.view import View
-from wherry.apiserver.admission.webhook.hook import Caller, Hook, Invocation, hooks_of
+from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.webhook.hook import (
+    Webhook,
+    WebhookCaller,
+    WebhookInvocation,
+    parse_webhooks,
+)
 from wherry.apiserver.bodies.patch import json_patch
-from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.apiserver.tunnel.outbound import OutboundClient
 from wherry.kinds.catalogue import BUILT_IN
 
 
-class _Webhooks(DynamicPlugin):
-    def __init__(self, outbound: Outbound, rng: Random) -> None:
-        self._caller = Caller(outbound, rng)
+class _WebhookPlugin(DynamicPlugin):
+    def __init__(self, outbound: OutboundClient, rng: Random) -> None:
+        self._caller = WebhookCaller(outbound, rng)
 
-    def _hooks(self, view: View) -> Iterator[Hook]:
-        return chain.from_iterable(view.parsed(self.configured_by, hooks_of))
+    def _configured_webhooks(self, view: AdmissionView) -> Iterator[Webhook]:
+        return chain.from_iterable(view.list_parsed(self.configured_by, parse_webhooks))
 
 
-class MutatingAdmissionWebhook(_Webhooks):
+class MutatingAdmissionWebhook(_WebhookPlugin):
     """Calls the mutating webhooks one after the other, ordered by their configuration's name."""
 
     configured_by = BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION]
 
-    async def mutate(self, attempt: Attempt, view: View) -> None:
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Call each matching webhook and apply its patch; later webhooks see earlier patches."""
-        for index, hook in enumerate(self._hooks(view)):
-            invocation = await hook.invocation(attempt, view) if attempt.is_due(hook.key) else None
+        for index, hook in enumerate(self._configured_webhooks(view)):
+            invocation = (
+                await hook.match_request(attempt, view)
+                if attempt.runs_in_this_round(hook.key)
+                else None
+            )
             if invocation is None:
                 continue
             key = f"mutation.webhook.admission.k8s.io/round_{attempt.round}_index_{index}"
             response, mutated = await self._caller.call(invocation, attempt), False
             if response is None:
-                attempt.request.annotate(f"failed-open.{key}", hook.name)
-            elif operations := response.operations():
-                mutated = await _apply(operations, invocation, attempt, view)
+                attempt.request.add_audit_annotation(f"failed-open.{key}", hook.name)
+            elif operations := response.patch_operations():
+                mutated = await _apply_webhook_patch(operations, invocation, attempt, view)
             told = {"configuration": hook.configuration, "webhook": hook.name, "mutated": mutated}
-            attempt.request.annotate(key, orjson.dumps(told).decode())
+            attempt.request.add_audit_annotation(key, orjson.dumps(told).decode())
             if hook.spec.get("reinvocationPolicy") == "IfNeeded":
-                attempt.may_reinvoke(hook.key)
+                attempt.record_for_reinvocation(hook.key)
 
 
-async def _apply(
-    operations: list[Object], invocation: Invocation, attempt: Attempt, view: View
+async def _apply_webhook_patch(
+    operations: list[Object],
+    invocation: WebhookInvocation,
+    attempt: AdmissionAttempt,
+    view: AdmissionView,
 ) -> bool:
     """Apply a webhook's JSON patch to the object, and tell whether the object changed.
 
@@ -63,18 +75,18 @@ async def _apply(
     webhook = f'admission webhook "{invocation.hook.name}"'
     if attempt.settle is None:
         why = "attempted to modify the object, which is not supported for this operation"
-        raise refusal.internal(f"{webhook} {why}")
+        raise refusal.internal_error(f"{webhook} {why}")
     try:
         patched = json_patch(invocation.asked["object"], operations)
     except StatusError as error:
-        raise refusal.internal(f"{webhook} returned a patch that does not apply") from error
+        raise refusal.internal_error(f"{webhook} returned a patch that does not apply") from error
     try:
         return await replace_object(attempt, patched, invocation.version, view)
     except StatusError as error:
-        raise refusal.internal(f"{webhook} returned an unusable object: {error}") from error
+        raise refusal.internal_error(f"{webhook} returned an unusable object: {error}") from error
 
 
-class ValidatingAdmissionWebhook(_Webhooks):
+class ValidatingAdmissionWebhook(_WebhookPlugin):
     """Calls all matching validating webhooks concurrently.
 
     If several deny the request, the client gets the denial of the first webhook in configuration
@@ -83,26 +95,31 @@ class ValidatingAdmissionWebhook(_Webhooks):
 
     configured_by = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 
-    async def validate(self, attempt: Attempt, view: View) -> None:
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Call each matching webhook, and raise the first denial or failure."""
         matching = [
-            found for hook in self._hooks(view) if (found := await hook.invocation(attempt, view))
+            found
+            for hook in self._configured_webhooks(view)
+            if (found := await hook.match_request(attempt, view))
         ]
         if not matching:
             return
         async with asyncio.TaskGroup() as tasks:
-            calls = [tasks.create_task(self._ask(*each, attempt)) for each in enumerate(matching)]
+            calls = [
+                tasks.create_task(self._call_webhook(*each, attempt))
+                for each in enumerate(matching)
+            ]
         for call in calls:
             if (error := call.result()) is not None:
                 raise error
 
-    async def _ask(
-        self, index: int, invocation: Invocation, attempt: Attempt
+    async def _call_webhook(
+        self, index: int, invocation: WebhookInvocation, attempt: AdmissionAttempt
     ) -> StatusError | None:
         try:
             if await self._caller.call(invocation, attempt) is None:
                 key = f"failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}"
-                attempt.request.annotate(key, invocation.hook.name)
+                attempt.request.add_audit_annotation(key, invocation.hook.name)
         except StatusError as error:
             return error
         return None

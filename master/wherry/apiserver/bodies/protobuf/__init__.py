@@ -25,8 +25,8 @@ import orjson
 
 from wherry.api.errors import BadRequestError, UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
-from wherry.apiserver.bodies.json_body import depth, too_deep
-from wherry.apiserver.bodies.unicode import replaced
+from wherry.apiserver.bodies.json_body import is_too_deep, nesting_depth
+from wherry.apiserver.bodies.unicode import decode_with_replacement
 from wherry.kinds.catalogue import get_schema
 from wherry.kinds.schema.definitions import (
     ANY_JSON,
@@ -38,7 +38,7 @@ from wherry.kinds.schema.definitions import (
     TIME,
     Definitions,
 )
-from wherry.kinds.schema.zeros import get_zeros
+from wherry.kinds.schema.zeros import get_zero_table
 
 MAGIC = b"k8s\x00"
 _META = "io.k8s.apimachinery.pkg."
@@ -63,12 +63,12 @@ Wire = int | bytes
 Decode = Callable[[Wire], Any]
 
 
-class MalformedError(ValueError):
+class MalformedProtobufError(ValueError):
     """A protobuf body is not a valid encoding of the expected message."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Field:
+class _FieldDecoder:
     """How one protobuf field is decoded, and its name and shape in JSON."""
 
     name: str
@@ -78,7 +78,7 @@ class _Field:
     drop_zero: bool
 
 
-_Message = dict[int, _Field]
+_Message = dict[int, _FieldDecoder]
 
 
 def decode(data: bytes) -> dict[str, Any]:
@@ -97,164 +97,176 @@ def decode(data: bytes) -> dict[str, Any]:
     if data == MAGIC:
         raise UnreadableError("empty body")
     try:
-        return _decode(data[len(MAGIC) :])
+        return _decode_envelope(data[len(MAGIC) :])
     except RecursionError as error:
         raise UnreadableError(_TOO_DEEP) from error
-    except (MalformedError, orjson.JSONDecodeError) as error:
+    except (MalformedProtobufError, orjson.JSONDecodeError) as error:
         raise UnreadableError(str(error)) from error
 
 
-def _decode(data: bytes) -> dict[str, Any]:
-    unknown = dict(_fields(data))
-    type_meta = dict(_fields(_bytes(unknown.get(1, b""))))
-    api_version = _string(type_meta.get(1, b""))
-    kind = _string(type_meta.get(2, b""))
-    raw = _bytes(unknown.get(2, b""))
+def _decode_envelope(data: bytes) -> dict[str, Any]:
+    unknown = dict(_iter_wire_fields(data))
+    type_meta = dict(_iter_wire_fields(_decode_bytes(unknown.get(1, b""))))
+    api_version = _decode_string(type_meta.get(1, b""))
+    kind = _decode_string(type_meta.get(2, b""))
+    raw = _decode_bytes(unknown.get(2, b""))
     if unknown.get(3):
-        raise MalformedError(f"unsupported content encoding {_string(unknown[3])!r}")
+        raise MalformedProtobufError(f"unsupported content encoding {_decode_string(unknown[3])!r}")
     head = {"apiVersion": api_version, "kind": kind}
-    if _string(unknown.get(4, b"")) == "application/json":
-        value = _json(raw)
+    if _decode_string(unknown.get(4, b"")) == "application/json":
+        value = _parse_json(raw)
         return head | (value if isinstance(value, dict) else {})
     group, _, version = api_version.rpartition("/")
     tables = get_tables()
-    name = tables.definitions.name((group, version, kind))
+    name = tables.definitions.definition_name((group, version, kind))
     if name is None:
         raise BadRequestError(
             f'no kind "{kind}" is registered for version "{api_version}" in scheme "wherry"'
         )
-    obj = head | tables.message(name, raw)
-    if name.startswith(EXTENSIONS) and depth(obj) > MAX_DEPTH:  # only schemas contain themselves
-        raise MalformedError(_TOO_DEEP)
+    obj = head | tables.decode_message(name, raw)
+    if (
+        name.startswith(EXTENSIONS) and nesting_depth(obj) > MAX_DEPTH
+    ):  # only schemas contain themselves
+        raise MalformedProtobufError(_TOO_DEEP)
     return obj
 
 
-def _fields(data: bytes) -> Iterator[tuple[int, Wire]]:
+def _iter_wire_fields(data: bytes) -> Iterator[tuple[int, Wire]]:
     """Yield (number, value) of a message: an int for varints, bytes for everything else."""
     position, end = 0, len(data)
     while position < end:
-        key, position = _varint(data, position)
+        key, position = _read_varint(data, position)
         wire_type = key & 7
         if wire_type == 0:
-            value, position = _varint(data, position)
+            value, position = _read_varint(data, position)
             yield key >> 3, value
             continue
         if wire_type == 2:
-            size, position = _varint(data, position)
+            size, position = _read_varint(data, position)
         elif wire_type in (1, 5):
             size = 8 if wire_type == 1 else 4
         else:
-            raise MalformedError(f"proto: illegal wireType {wire_type}")
+            raise MalformedProtobufError(f"proto: illegal wireType {wire_type}")
         if position + size > end:
-            raise MalformedError("unexpected EOF")
+            raise MalformedProtobufError("unexpected EOF")
         yield key >> 3, data[position : position + size]
         position += size
 
 
-def _varint(data: bytes, position: int) -> tuple[int, int]:
+def _read_varint(data: bytes, position: int) -> tuple[int, int]:
     value = 0
     for shift in range(0, 7 * _VARINT_BYTES, 7):
         if position >= len(data):
-            raise MalformedError("unexpected EOF")
+            raise MalformedProtobufError("unexpected EOF")
         byte = data[position]
         position += 1
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
             return value & 0xFFFF_FFFF_FFFF_FFFF, position
-    raise MalformedError("proto: integer overflow")
+    raise MalformedProtobufError("proto: integer overflow")
 
 
-def _bytes(value: Wire) -> bytes:
+def _decode_bytes(value: Wire) -> bytes:
     if isinstance(value, int):
-        raise MalformedError("proto: wrong wireType = 0")
+        raise MalformedProtobufError("proto: wrong wireType = 0")
     return value
 
 
-def _string(value: Wire) -> str:
+def _decode_string(value: Wire) -> str:
     try:
-        return _bytes(value).decode()
+        return _decode_bytes(value).decode()
     except UnicodeDecodeError:
-        return replaced(_bytes(value))
+        return decode_with_replacement(_decode_bytes(value))
 
 
-def _integer(value: Wire) -> int:
+def _decode_integer(value: Wire) -> int:
     if isinstance(value, bytes):
-        raise MalformedError("proto: wrong wireType = 2")
+        raise MalformedProtobufError("proto: wrong wireType = 2")
     return value - (1 << 64) if value >> 63 else value
 
 
-def _boolean(value: Wire) -> bool:
-    return _integer(value) != 0
+def _decode_boolean(value: Wire) -> bool:
+    return _decode_integer(value) != 0
 
 
-def _double(value: Wire) -> float:
-    data = _bytes(value)
+def _decode_double(value: Wire) -> float:
+    data = _decode_bytes(value)
     number: float = struct.unpack("<d", data)[0] if len(data) == 8 else math.nan
     if not math.isfinite(number):
-        raise MalformedError("proto: invalid double")
+        raise MalformedProtobufError("proto: invalid double")
     return int(number) if number.is_integer() and abs(number) < 2**63 else number
 
 
-def _any_json(value: Wire) -> Any:
-    return _json(_bytes(dict(_fields(_bytes(value))).get(1, b"")) or b"null")
+def _decode_any_json(value: Wire) -> Any:
+    return _parse_json(
+        _decode_bytes(dict(_iter_wire_fields(_decode_bytes(value))).get(1, b"")) or b"null"
+    )
 
 
-def _schema_or_array(value: Wire) -> Any:
+def _decode_schema_or_array(value: Wire) -> Any:
     """Decode a CRD schema's `items` (JSONSchemaPropsOrArray).
 
     A list of schemas becomes [], since validation refuses any list.
     """
-    parts = dict(_fields(_bytes(value)))
-    return get_tables().message(JSON_SCHEMA, _bytes(parts[1])) if 1 in parts else []
+    parts = dict(_iter_wire_fields(_decode_bytes(value)))
+    return get_tables().decode_message(JSON_SCHEMA, _decode_bytes(parts[1])) if 1 in parts else []
 
 
-def _schema_or_bool(value: Wire) -> Any:
-    parts = dict(_fields(_bytes(value)))
-    return get_tables().message(JSON_SCHEMA, _bytes(parts[2])) if 2 in parts else bool(parts.get(1))
+def _decode_schema_or_bool(value: Wire) -> Any:
+    parts = dict(_iter_wire_fields(_decode_bytes(value)))
+    return (
+        get_tables().decode_message(JSON_SCHEMA, _decode_bytes(parts[2]))
+        if 2 in parts
+        else bool(parts.get(1))
+    )
 
 
-def _base64(value: Wire) -> str:
-    return b64encode(_bytes(value)).decode()
+def _decode_as_base64(value: Wire) -> str:
+    return b64encode(_decode_bytes(value)).decode()
 
 
-def _quantity(value: Wire) -> str:
-    return _string(dict(_fields(_bytes(value))).get(1, b"")) or "0"
+def _decode_quantity(value: Wire) -> str:
+    return _decode_string(dict(_iter_wire_fields(_decode_bytes(value))).get(1, b"")) or "0"
 
 
-def _int_or_string(value: Wire) -> int | str:
-    parts = dict(_fields(_bytes(value)))
-    return _string(parts.get(3, b"")) if parts.get(1) else _integer(parts.get(2, 0))
+def _decode_int_or_string(value: Wire) -> int | str:
+    parts = dict(_iter_wire_fields(_decode_bytes(value)))
+    return _decode_string(parts.get(3, b"")) if parts.get(1) else _decode_integer(parts.get(2, 0))
 
 
-def _raw_json(value: Wire) -> Any:
-    raw = _bytes(dict(_fields(_bytes(value))).get(1, b""))
-    return _json(raw) if raw else {}
+def _decode_raw_json(value: Wire) -> Any:
+    raw = _decode_bytes(dict(_iter_wire_fields(_decode_bytes(value))).get(1, b""))
+    return _parse_json(raw) if raw else {}
 
 
-def _json(raw: bytes) -> Any:
+def _parse_json(raw: bytes) -> Any:
     value = orjson.loads(raw)
-    if too_deep(raw, value):
-        raise MalformedError(f"json: exceeded max depth of {MAX_DEPTH}")
+    if is_too_deep(raw, value):
+        raise MalformedProtobufError(f"json: exceeded max depth of {MAX_DEPTH}")
     return value
 
 
-def _strings(value: Wire) -> list[str]:
+def _decode_string_list(value: Wire) -> list[str]:
     """Decode the protobuf wrapper of a string list inside a map, as in a user's `extra`."""
-    return [_string(item) for number, item in _fields(_bytes(value)) if number == 1]
+    return [
+        _decode_string(item)
+        for number, item in _iter_wire_fields(_decode_bytes(value))
+        if number == 1
+    ]
 
 
-def _time(value: Wire, precision: str) -> str | None:
-    parts = dict(_fields(_bytes(value)))
-    seconds, nanos = _integer(parts.get(1, 0)), _integer(parts.get(2, 0))
+def _decode_time(value: Wire, precision: str) -> str | None:
+    parts = dict(_iter_wire_fields(_decode_bytes(value)))
+    seconds, nanos = _decode_integer(parts.get(1, 0)), _decode_integer(parts.get(2, 0))
     if seconds in (0, _ZERO_TIME_S) and not nanos:
         return None
     if not _ZERO_TIME_S <= seconds <= _MAX_TIME_S or not 0 <= nanos < 10**9:
-        raise MalformedError("timestamp out of range")
+        raise MalformedProtobufError("timestamp out of range")
     moment = _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
     return moment.replace(tzinfo=None).isoformat(timespec=precision) + "Z"
 
 
-def _parse_numbers(tokens: Iterator[str]) -> Numbers:
+def _parse_field_numbers(tokens: Iterator[str]) -> Numbers:
     numbers: Numbers = {}
     following = 1
     for word in tokens:
@@ -263,12 +275,12 @@ def _parse_numbers(tokens: Iterator[str]) -> Numbers:
         if word.startswith("@"):
             following = int(word[1:])
             continue
-        numbers[following] = _parse_numbers(tokens) if word == "(" else word
+        numbers[following] = _parse_field_numbers(tokens) if word == "(" else word
         following += 1
     return numbers
 
 
-class Tables:
+class FieldTables:
     """The protobuf field tables of the built-in types, each compiled at first use."""
 
     def __init__(self, definitions: Definitions, text: str) -> None:
@@ -278,96 +290,112 @@ class Tables:
         self._messages: dict[str, _Message] = {}
         self._numbers: dict[str, Numbers] = {}
 
-    def message(self, name: str, data: bytes) -> dict[str, Any]:
+    def decode_message(self, name: str, data: bytes) -> dict[str, Any]:
         """Decode protobuf `data` into a JSON object of the OpenAPI definition `name`."""
         table = self._messages.get(name)
         if table is None:
-            table = self._messages[name] = self._compile(name)
-        return _read(table, data)
+            table = self._messages[name] = self._compile_message(name)
+        return _decode_with_table(table, data)
 
-    def numbers(self, name: str) -> Numbers:
+    def field_numbers(self, name: str) -> Numbers:
         """Return the field names of the OpenAPI definition `name`, by protobuf field number."""
         if name not in self._numbers:
             prefix = next((p for p in _PREFIXES if name.startswith(p)), "")
             line = self._lines.get(name[len(prefix) :], "")
-            self._numbers[name] = _parse_numbers(iter(_TOKEN.findall(line)))
+            self._numbers[name] = _parse_field_numbers(iter(_TOKEN.findall(line)))
         return self._numbers[name]
 
-    def _compile(self, name: str) -> _Message:
-        numbers = self.numbers(name)
-        return self._table(numbers, self.definitions.types[name], get_zeros().of(name).omitted)
+    def _compile_message(self, name: str) -> _Message:
+        numbers = self.field_numbers(name)
+        return self._build_field_table(
+            numbers, self.definitions.types[name], get_zero_table().for_type(name).omitted
+        )
 
-    def _table(
+    def _build_field_table(
         self, numbers: Numbers, definition: dict[str, Any], omitted: frozenset[str]
     ) -> _Message:
         table: _Message = {}
         for number, token in numbers.items():
             if isinstance(token, dict):
-                inline = self._table(token, definition, omitted)
-                table[number] = _Field("", _reader(inline), "inline", drop_zero=False)
+                inline = self._build_field_table(token, definition, omitted)
+                table[number] = _FieldDecoder(
+                    "", _message_decoder(inline), "inline", drop_zero=False
+                )
                 continue
             name = token.rstrip("?!")
             schema = definition["properties"][name]
-            table[number] = self._field(name, schema, drop_zero=name in omitted)
+            table[number] = self._compile_field(name, schema, drop_zero=name in omitted)
         return table
 
-    def _field(self, name: str, schema: dict[str, Any], *, drop_zero: bool) -> _Field:
+    def _compile_field(
+        self, name: str, schema: dict[str, Any], *, drop_zero: bool
+    ) -> _FieldDecoder:
         if schema.get("type") == "array":
-            return _Field(name, self._value(schema["items"]), "list", drop_zero=False)
+            return _FieldDecoder(
+                name, self._value_decoder(schema["items"]), "list", drop_zero=False
+            )
         values = schema.get("additionalProperties")
         if values is not None:
-            decode = _strings if values.get("type") == "array" else self._value(values)
-            return _Field(name, _map_entry(decode, _zero_wire(values)), "map", drop_zero=False)
-        return _Field(name, self._value(schema), "one", drop_zero=drop_zero)
+            decode = (
+                _decode_string_list
+                if values.get("type") == "array"
+                else self._value_decoder(values)
+            )
+            return _FieldDecoder(
+                name, _map_entry_decoder(decode, _zero_wire_value(values)), "map", drop_zero=False
+            )
+        return _FieldDecoder(name, self._value_decoder(schema), "one", drop_zero=drop_zero)
 
-    def _value(self, schema: dict[str, Any]) -> Decode:
+    def _value_decoder(self, schema: dict[str, Any]) -> Decode:
         reference = schema.get("$ref")
         if reference is not None:
-            return _special(reference) or (lambda value: self.message(reference, _bytes(value)))
+            return _special_type_decoder(reference) or (
+                lambda value: self.decode_message(reference, _decode_bytes(value))
+            )
         kind = schema.get("type")
         if kind == "integer":
-            return _integer
+            return _decode_integer
         if kind == "number":
-            return _double
+            return _decode_double
         if kind == "boolean":
-            return _boolean
-        return _base64 if schema.get("format") == "byte" else _string
+            return _decode_boolean
+        return _decode_as_base64 if schema.get("format") == "byte" else _decode_string
 
 
-def _special(name: str) -> Decode | None:
+def _special_type_decoder(name: str) -> Decode | None:
     if name in RAW:
-        return _raw_json
+        return _decode_raw_json
     return {
-        ANY_JSON: _any_json,
-        f"{JSON_SCHEMA}OrArray": _schema_or_array,
-        f"{JSON_SCHEMA}OrBool": _schema_or_bool,
-        QUANTITY: _quantity,
-        INT_OR_STRING: _int_or_string,
-        TIME: lambda value: _time(value, "seconds"),
-        MICRO_TIME: lambda value: _time(value, "microseconds"),
+        ANY_JSON: _decode_any_json,
+        f"{JSON_SCHEMA}OrArray": _decode_schema_or_array,
+        f"{JSON_SCHEMA}OrBool": _decode_schema_or_bool,
+        QUANTITY: _decode_quantity,
+        INT_OR_STRING: _decode_int_or_string,
+        TIME: lambda value: _decode_time(value, "seconds"),
+        MICRO_TIME: lambda value: _decode_time(value, "microseconds"),
     }.get(name)
 
 
-def _zero_wire(schema: dict[str, Any]) -> Wire:
+def _zero_wire_value(schema: dict[str, Any]) -> Wire:
     return 0 if schema.get("type") in ("integer", "boolean") else b""
 
 
-def _map_entry(decode: Decode, zero: Wire) -> Decode:
-    def entry(value: Wire) -> tuple[str, Any]:
-        parts = dict(_fields(_bytes(value)))
-        return _string(parts.get(1, b"")), decode(parts.get(2, zero))
+def _map_entry_decoder(decode: Decode, zero: Wire) -> Decode:
+    def decode_entry(value: Wire) -> tuple[str, Any]:
+        parts = dict(_iter_wire_fields(_decode_bytes(value)))
+        return _decode_string(parts.get(1, b"")), decode(parts.get(2, zero))
 
-    return entry
-
-
-def _reader(table: _Message) -> Decode:
-    return lambda value: _read(table, _bytes(value))
+    return decode_entry
 
 
-def _read(table: _Message, data: bytes) -> dict[str, Any]:
+def _message_decoder(table: _Message) -> Decode:
+    return lambda value: _decode_with_table(table, _decode_bytes(value))
+
+
+def _decode_with_table(table: _Message, data: bytes) -> dict[str, Any]:
     """Decode a message; numbers that the table does not have are skipped, as protobuf does."""
     out: dict[str, Any] = {}
-    for number, wire in _fields(data):
+    for number, wire in _iter_wire_fields(data):
         known = table.get(number)
         if known is None:
             continue
@@ -388,7 +416,7 @@ def _read(table: _Message, data: bytes) -> dict[str, Any]:
 
 
 @cache
-def get_tables() -> Tables:
+def get_tables() -> FieldTables:
     """Return the process-wide protobuf field tables, read from `fields.txt` at first use."""
     text = files("wherry.apiserver.bodies.protobuf").joinpath("fields.txt").read_text()
-    return Tables(get_schema().definitions, text)
+    return FieldTables(get_schema().definitions, text)

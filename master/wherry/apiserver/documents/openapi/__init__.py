@@ -19,13 +19,13 @@ from typing import Any
 import orjson
 
 from wherry.api import version
-from wherry.apiserver.documents.document import Document
+from wherry.apiserver.documents.document import CachedDocument
 from wherry.apiserver.documents.openapi import custom, gnostic, gnostic_v3, v2, v3
-from wherry.apiserver.documents.openapi.operations import Operation, operations
+from wherry.apiserver.documents.openapi.operations import OpenApiOperation, list_operations
 from wherry.kinds.catalogue import Catalogue, get_schema
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import Definitions
-from wherry.kinds.schema.prose import describe
+from wherry.kinds.schema.prose import with_descriptions
 
 Rows = Sequence[Resource]
 V2_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
@@ -40,51 +40,59 @@ class OpenApi:
     def __init__(self, catalogue: Catalogue, definitions: Definitions | None = None) -> None:
         self._catalogue = catalogue
         self._definitions = definitions or get_schema().definitions
-        self._kept: dict[str, tuple[Rows, Document]] = {}
+        self._kept: dict[str, tuple[Rows, CachedDocument]] = {}
 
     @property
-    def _resources(self) -> Rows:
+    def _described_resources(self) -> Rows:
         """Return the resources that OpenAPI describes: all but those of metrics.k8s.io."""
-        return [row for row in self._catalogue.rows if row.answered_by != "metrics"]
+        return [row for row in self._catalogue.served_resources if row.answered_by != "metrics"]
 
-    def root(self) -> Document:
+    def v3_index(self) -> CachedDocument:
         """Return `/openapi/v3`: the URL of each group version's document, with its hash."""
-        return self._document("root", self._resources, self._root)
+        return self._cached_document("root", self._described_resources, self._build_v3_index)
 
-    def group_version(self, path: str) -> Document | None:
+    def v3_group_version(self, path: str) -> CachedDocument | None:
         """Return `/openapi/v3/PATH` (`api/v1`, `apis/apps/v1`), or None where there is none."""
-        rows = _by_path(self._resources).get(path)
-        return None if rows is None else self._document(path, rows, self._v3)
+        rows = _resources_by_path(self._described_resources).get(path)
+        return None if rows is None else self._cached_document(path, rows, self._build_v3)
 
-    def v3_protobuf(self, path: str, document: Document) -> Document:
+    def v3_protobuf(self, path: str, document: CachedDocument) -> CachedDocument:
         """Encode `document`, the OpenAPI v3 JSON of `path`, as gnostic's protobuf."""
 
-        def convert(_: Rows) -> Document:
-            return Document(gnostic_v3.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
+        def convert(_: Rows) -> CachedDocument:
+            return CachedDocument(gnostic_v3.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
 
         rows, current = self._kept.get(path, ((), None))
-        return self._document(f"{path}.pb", rows, convert) if current is document else convert(())
+        return (
+            self._cached_document(f"{path}.pb", rows, convert)
+            if current is document
+            else convert(())
+        )
 
-    def v2_json(self) -> Document:
+    def v2_json(self) -> CachedDocument:
         """Return `/openapi/v2` as JSON."""
-        return self._document(
-            "v2", self._resources, lambda rows: Document(_in_steps(self._v2(rows)))
+        return self._cached_document(
+            "v2",
+            self._described_resources,
+            lambda rows: CachedDocument(_encode_in_chunks(self._build_v2(rows))),
         )
 
-    def v2_protobuf(self) -> Document:
+    def v2_protobuf(self) -> CachedDocument:
         """Return `/openapi/v2` as gnostic's openapi.v2.Document."""
-        return self._document(
+        return self._cached_document(
             "v2pb",
-            self._resources,
-            lambda rows: Document(gnostic.encode(self._v2(rows)), V2_PROTOBUF_TYPE),
+            self._described_resources,
+            lambda rows: CachedDocument(gnostic.encode(self._build_v2(rows)), V2_PROTOBUF_TYPE),
         )
 
-    def forget_deleted(self) -> None:
+    def evict_stale_documents(self) -> None:
         """Drop the cached OpenAPI documents that describe a resource which is no longer served."""
-        served = set(self._resources)
+        served = set(self._described_resources)
         self._kept = {k: each for k, each in self._kept.items() if served.issuperset(each[0])}
 
-    def _document(self, key: str, rows: Rows, make: Callable[[Rows], Document]) -> Document:
+    def _cached_document(
+        self, key: str, rows: Rows, make: Callable[[Rows], CachedDocument]
+    ) -> CachedDocument:
         kept = self._kept.get(key)
         if kept is None or kept[0] != rows:
             self._kept.pop(key, None)
@@ -92,26 +100,31 @@ class OpenApi:
         return kept[1]
 
     @cached_property
-    def _described(self) -> Definitions:
-        return replace(self._definitions, types=describe(self._definitions))
+    def _definitions_with_descriptions(self) -> Definitions:
+        return replace(self._definitions, types=with_descriptions(self._definitions))
 
-    def _root(self, rows: Rows) -> Document:
-        hashes = {p: self._document(p, some, self._v3).hash for p, some in _by_path(rows).items()}
+    def _build_v3_index(self, rows: Rows) -> CachedDocument:
+        hashes = {
+            p: self._cached_document(p, some, self._build_v3).hash
+            for p, some in _resources_by_path(rows).items()
+        }
         paths = {p: {"serverRelativeURL": f"/openapi/v3/{p}?hash={h}"} for p, h in hashes.items()}
-        return Document(orjson.dumps({"paths": paths}))
+        return CachedDocument(orjson.dumps({"paths": paths}))
 
-    def _v2(self, rows: Rows) -> dict[str, Any]:
-        known = custom.extended(self._described, rows, v2=True)
-        return v2.document(_operations(rows, known), known.types, version.KUBERNETES)
+    def _build_v2(self, rows: Rows) -> dict[str, Any]:
+        known = custom.with_custom_definitions(self._definitions_with_descriptions, rows, v2=True)
+        return v2.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)
 
-    def _v3(self, rows: Rows) -> Document:
-        known = custom.extended(self._described, rows, v2=False)
-        return Document(
-            orjson.dumps(v3.document(_operations(rows, known), known.types, version.KUBERNETES))
+    def _build_v3(self, rows: Rows) -> CachedDocument:
+        known = custom.with_custom_definitions(self._definitions_with_descriptions, rows, v2=False)
+        return CachedDocument(
+            orjson.dumps(
+                v3.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)
+            )
         )
 
 
-def _in_steps(document: dict[str, Any]) -> bytes:
+def _encode_in_chunks(document: dict[str, Any]) -> bytes:
     """Encode an OpenAPI v2 document as JSON, one path or definition per orjson call.
 
     orjson holds the GIL during a call, so one large call would stall the other threads.
@@ -121,7 +134,7 @@ def _in_steps(document: dict[str, Any]) -> bytes:
     return orjson.dumps(document)
 
 
-def _by_path(rows: Rows) -> dict[str, list[Resource]]:
+def _resources_by_path(rows: Rows) -> dict[str, list[Resource]]:
     found: dict[str, list[Resource]] = {}
     for row in rows:
         prefix = "apis" if row.kind.group else "api"
@@ -129,5 +142,5 @@ def _by_path(rows: Rows) -> dict[str, list[Resource]]:
     return found
 
 
-def _operations(rows: Rows, definitions: Definitions) -> list[Operation]:
-    return [op for row in rows for op in operations(row, definitions)]
+def _all_operations(rows: Rows, definitions: Definitions) -> list[OpenApiOperation]:
+    return [op for row in rows for op in list_operations(row, definitions)]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from wherry.apiserver.documents.openapi.operations import PATCH_BODY, Operation
+from wherry.apiserver.documents.openapi.operations import PATCH_BODY, OpenApiOperation
 
 _PATCH: dict[str, Any] = {
     "type": "object",
@@ -11,8 +11,8 @@ _PATCH: dict[str, Any] = {
 }
 
 
-def closure(
-    ops: Sequence[Operation], types: dict[str, dict[str, Any]]
+def reachable_definitions(
+    ops: Sequence[OpenApiOperation], types: dict[str, dict[str, Any]]
 ) -> dict[str, dict[str, Any]]:
     """Return the OpenAPI definitions that `ops` refer to, directly or indirectly, by name.
 
@@ -24,16 +24,16 @@ def closure(
         name = todo.pop()
         if name not in picked:
             picked[name] = _PATCH if name == PATCH_BODY else types[name]
-            todo += references(picked[name])
+            todo += referenced_names(picked[name])
     return dict(sorted(picked.items()))
 
 
-def references(schema: dict[str, Any]) -> Iterator[str]:
+def referenced_names(schema: dict[str, Any]) -> Iterator[str]:
     """Yield the definition names in the `$ref`s of an OpenAPI schema and its subschemas."""
     if "$ref" in schema:
         yield schema["$ref"]
     for sub in schema.get("properties", {}).values():
-        yield from references(sub)
+        yield from referenced_names(sub)
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
-            yield from references(schema[key])
+            yield from referenced_names(schema[key])

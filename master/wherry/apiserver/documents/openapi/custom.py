@@ -17,11 +17,13 @@ _MODEL = "io.k8s.api.core.v1.ConfigMap"
 list."""
 
 
-def extended(definitions: Definitions, rows: Sequence[Resource], *, v2: bool) -> Definitions:
+def with_custom_definitions(
+    definitions: Definitions, rows: Sequence[Resource], *, v2: bool
+) -> Definitions:
     """Return `definitions` plus those of the custom resources in `rows` and their list kinds."""
     types, names = dict(definitions.types), dict(definitions.names)
 
-    def add(row: Resource, kind: str, schema: Schema) -> str:
+    def add_definition(row: Resource, kind: str, schema: Schema) -> str:
         group, version = row.kind.group, row.kind.version
         name = names[group, version, kind] = ".".join([*reversed(group.split(".")), version, kind])
         address = [{"group": group, "kind": kind, "version": version}]
@@ -31,37 +33,41 @@ def extended(definitions: Definitions, rows: Sequence[Resource], *, v2: bool) ->
     for row in rows:
         if row.custom is None:
             continue
-        schema = _with_head(row.custom.published, types[_MODEL])
+        schema = _with_type_and_object_meta(row.custom.published_schema, types[_MODEL])
         if v2:
-            schema = {"type": "object"} if schema.get(PRESERVE) else _for_v2(schema)
+            schema = {"type": "object"} if schema.get(PRESERVE) else _downgrade_schema_to_v2(schema)
         if row.field_selectors:
             schema["x-kubernetes-selectable-fields"] = [
                 {"fieldPath": p} for p in row.field_selectors
             ]
-        items = {"type": "array", "items": {"$ref": add(row, row.kind.kind, schema)}}
+        items = {"type": "array", "items": {"$ref": add_definition(row, row.kind.kind, schema)}}
         listed = {"type": "object", "required": ["items"], "properties": {"items": items}}
-        add(row, row.list_kind, _with_head(listed, types[f"{_MODEL}List"]))
+        add_definition(
+            row, row.list_kind, _with_type_and_object_meta(listed, types[f"{_MODEL}List"])
+        )
     return Definitions(definitions.version, types, names)
 
 
-def _with_head(schema: Schema, model: Schema) -> Schema:
+def _with_type_and_object_meta(schema: Schema, model: Schema) -> Schema:
     head = {name: model["properties"][name] for name in HEAD}
     return schema | {"properties": schema["properties"] | head}
 
 
-def _for_v2(schema: Schema) -> Schema:
+def _downgrade_schema_to_v2(schema: Schema) -> Schema:
     dropped = JUNCTORS | {"nullable", "default"}
     if schema.get("nullable") or schema.get(PRESERVE):
         dropped |= {"type", "items", "properties"}
     out = {word: value for word, value in schema.items() if word not in dropped}
     properties = out.get("properties", {})
     if properties:
-        out["properties"] = {name: _for_v2(each) for name, each in properties.items()}
+        out["properties"] = {
+            name: _downgrade_schema_to_v2(each) for name, each in properties.items()
+        }
     if required := [
         n for n in out.pop("required", ()) if not properties.get(n, {}).get("nullable")
     ]:
         out["required"] = required
     for word in ("items", "additionalProperties"):
         if isinstance(out.get(word), dict):
-            out[word] = _for_v2(out[word])
+            out[word] = _downgrade_schema_to_v2(out[word])
     return out

@@ -9,7 +9,7 @@ from typing import Any
 
 import orjson
 
-from wherry.apiserver.bodies.protobuf.encode import varint
+from wherry.apiserver.bodies.protobuf.encode import encode_varint
 
 _METHODS = {
     "get": 2,
@@ -23,106 +23,140 @@ _METHODS = {
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Encode an OpenAPI v2 document from `v2.document` as gnostic's protobuf."""
+    """Encode an OpenAPI v2 document from `v2.render_document` as gnostic's protobuf."""
     info = document["info"]
     return b"".join(
         (
-            text(1, document["swagger"]),
-            field(2, text(1, info["title"]) + text(2, info["version"])),
-            field(8, named(2, document["paths"], _path_item)),
-            field(9, named(1, document["definitions"], _schema)),
+            string_field(1, document["swagger"]),
+            length_delimited_field(
+                2, string_field(1, info["title"]) + string_field(2, info["version"])
+            ),
+            length_delimited_field(8, named_entries_field(2, document["paths"], _encode_path_item)),
+            length_delimited_field(
+                9, named_entries_field(1, document["definitions"], _encode_schema)
+            ),
         )
     )
 
 
-def field(number: int, body: bytes) -> bytes:
+def length_delimited_field(number: int, body: bytes) -> bytes:
     """Encode `body` as the length-delimited protobuf field `number`."""
-    return varint(number << 3 | 2) + varint(len(body)) + body
+    return encode_varint(number << 3 | 2) + encode_varint(len(body)) + body
 
 
-def text(number: int, value: str | None) -> bytes:
+def string_field(number: int, value: str | None) -> bytes:
     """Encode a string as the protobuf field `number`; b"" if the string is empty or None."""
-    return field(number, value.encode()) if value else b""
+    return length_delimited_field(number, value.encode()) if value else b""
 
 
-def true(number: int) -> bytes:
+def true_field(number: int) -> bytes:
     """Encode the value true as the protobuf field `number`."""
-    return varint(number << 3) + b"\x01"
+    return encode_varint(number << 3) + b"\x01"
 
 
-def texts(number: int, values: Iterable[str]) -> bytes:
+def repeated_string_field(number: int, values: Iterable[str]) -> bytes:
     """Encode strings as the repeated protobuf field `number`."""
-    return b"".join(text(number, value) for value in values)
+    return b"".join(string_field(number, value) for value in values)
 
 
-def named(number: int, items: Mapping[str, Any], encoder: Callable[[Any], bytes]) -> bytes:
+def named_entries_field(
+    number: int, items: Mapping[str, Any], encoder: Callable[[Any], bytes]
+) -> bytes:
     """Encode a map as gnostic's repeated field `number` of {1 name, 2 value} messages."""
     return b"".join(
-        field(number, text(1, name) + field(2, encoder(value))) for name, value in items.items()
+        length_delimited_field(
+            number, string_field(1, name) + length_delimited_field(2, encoder(value))
+        )
+        for name, value in items.items()
     )
 
 
-def any_value(value: Any) -> bytes:
+def encode_any(value: Any) -> bytes:
     """Encode a value as gnostic's `Any` message, with JSON text in its field `yaml`."""
-    return text(2, orjson.dumps(value).decode() + "\n")
+    return string_field(2, orjson.dumps(value).decode() + "\n")
 
 
-def extensions(number: int, item: Mapping[str, Any]) -> bytes:
+def encode_extensions(number: int, item: Mapping[str, Any]) -> bytes:
     """Encode the `x-` keys of an OpenAPI object as the vendor extension field `number`."""
-    return named(number, {k: v for k, v in item.items() if k.startswith("x-")}, any_value)
+    return named_entries_field(
+        number, {k: v for k, v in item.items() if k.startswith("x-")}, encode_any
+    )
 
 
-def _path_item(item: Mapping[str, Any]) -> bytes:
-    return b"".join(field(_METHODS[method], _operation(op)) for method, op in item.items())
+def _encode_path_item(item: Mapping[str, Any]) -> bytes:
+    return b"".join(
+        length_delimited_field(_METHODS[method], _encode_operation(op))
+        for method, op in item.items()
+    )
 
 
-def _operation(op: Mapping[str, Any]) -> bytes:
+def _encode_operation(op: Mapping[str, Any]) -> bytes:
     return b"".join(
         (
-            text(5, op["operationId"]),
-            texts(6, op["produces"]),
-            texts(7, op["consumes"]),
-            b"".join(field(8, field(1, _parameter(p))) for p in op["parameters"]),
-            field(9, named(1, op["responses"], _response)),
-            extensions(13, op),
+            string_field(5, op["operationId"]),
+            repeated_string_field(6, op["produces"]),
+            repeated_string_field(7, op["consumes"]),
+            b"".join(
+                length_delimited_field(8, length_delimited_field(1, _encode_parameter(p)))
+                for p in op["parameters"]
+            ),
+            length_delimited_field(9, named_entries_field(1, op["responses"], _encode_response)),
+            encode_extensions(13, op),
         )
     )
 
 
-def _parameter(parameter: Mapping[str, Any]) -> bytes:
+def _encode_parameter(parameter: Mapping[str, Any]) -> bytes:
     name, place = parameter["name"], parameter["in"]
     if place == "body":
-        required = true(4) if parameter.get("required") else b""
-        schema = field(5, _schema(parameter["schema"]))
-        return field(1, text(2, name) + text(3, place) + required + schema)
+        required = true_field(4) if parameter.get("required") else b""
+        schema = length_delimited_field(5, _encode_schema(parameter["schema"]))
+        return length_delimited_field(
+            1, string_field(2, name) + string_field(3, place) + required + schema
+        )
     if place == "path":
-        body = true(1) + text(2, place) + text(4, name) + text(5, parameter["type"])
-        return field(2, field(4, body))
-    body = text(2, place) + text(4, name) + text(6, parameter["type"])
-    return field(2, field(3, body))
+        body = (
+            true_field(1)
+            + string_field(2, place)
+            + string_field(4, name)
+            + string_field(5, parameter["type"])
+        )
+        return length_delimited_field(2, length_delimited_field(4, body))
+    body = string_field(2, place) + string_field(4, name) + string_field(6, parameter["type"])
+    return length_delimited_field(2, length_delimited_field(3, body))
 
 
-def _response(response: Mapping[str, Any]) -> bytes:
-    body = text(1, response["description"])
+def _encode_response(response: Mapping[str, Any]) -> bytes:
+    body = string_field(1, response["description"])
     if "schema" in response:
-        body += field(2, field(1, _schema(response["schema"])))
-    return field(1, body)
+        body += length_delimited_field(
+            2, length_delimited_field(1, _encode_schema(response["schema"]))
+        )
+    return length_delimited_field(1, body)
 
 
-def _schema(schema: Mapping[str, Any]) -> bytes:
+def _encode_schema(schema: Mapping[str, Any]) -> bytes:
     parts = [
-        text(1, schema.get("$ref")),
-        text(2, schema.get("format")),
-        text(4, schema.get("description")),
-        texts(19, schema.get("required", ())),
+        string_field(1, schema.get("$ref")),
+        string_field(2, schema.get("format")),
+        string_field(4, schema.get("description")),
+        repeated_string_field(19, schema.get("required", ())),
     ]
     if isinstance(schema.get("additionalProperties"), dict):
-        parts.append(field(21, field(1, _schema(schema["additionalProperties"]))))
+        parts.append(
+            length_delimited_field(
+                21, length_delimited_field(1, _encode_schema(schema["additionalProperties"]))
+            )
+        )
     if "type" in schema:
-        parts.append(field(22, text(1, schema["type"])))
+        parts.append(length_delimited_field(22, string_field(1, schema["type"])))
     if "items" in schema:
-        parts.append(field(23, field(1, _schema(schema["items"]))))
+        parts.append(
+            length_delimited_field(23, length_delimited_field(1, _encode_schema(schema["items"])))
+        )
     if schema.get("properties"):
-        parts.append(field(25, named(1, schema["properties"], _schema)))
-    parts.append(extensions(31, schema))
+        parts.append(
+            length_delimited_field(25, named_entries_field(1, schema["properties"], _encode_schema))
+        )
+    parts.append(encode_extensions(31, schema))
     return b"".join(parts)

@@ -90,7 +90,7 @@ _ITEM = (("get", "get", "get"), ("update", "put", "put"), ("patch", "patch", "pa
 
 
 @dataclass(frozen=True, slots=True)
-class Operation:
+class OpenApiOperation:
     """An OpenAPI operation: one HTTP method on one path.
 
     `body` and `response` are the names of OpenAPI definitions.
@@ -107,7 +107,7 @@ class Operation:
     custom: bool = False
 
     @property
-    def query(self) -> tuple[tuple[str, str], ...]:
+    def query_parameters(self) -> tuple[tuple[str, str], ...]:
         """Return the operation's query parameters as (name, OpenAPI type)."""
         return (*_PARAMETERS[self.action], *self.options)
 
@@ -117,7 +117,7 @@ class Operation:
         return [part[1:-1] for part in self.path.split("/") if part.startswith("{")]
 
     @property
-    def codes(self) -> tuple[tuple[str, str], ...]:
+    def success_responses(self) -> tuple[tuple[str, str], ...]:
         """Return the operation's success responses as (HTTP status code, reason phrase)."""
         return _CODES.get(self.action, (OK,))
 
@@ -134,81 +134,86 @@ class Operation:
         return JSON_TYPES if self.custom else BODY_TYPES
 
     @property
-    def described_gvk(self) -> dict[str, str]:
+    def gvk_extension(self) -> dict[str, str]:
         """Return group, version and kind as the value of `x-kubernetes-group-version-kind`."""
         group, version, kind = self.gvk
         return {"group": group, "version": version, "kind": kind}
 
 
-def operations(row: Resource, definitions: Definitions) -> Iterator[Operation]:
+def list_operations(row: Resource, definitions: Definitions) -> Iterator[OpenApiOperation]:
     """Yield the OpenAPI operations of the resource `row` and of its subresources."""
-    found = _of_row(row, definitions)
+    found = _resource_operations(row, definitions)
     return (replace(each, custom=True) for each in found) if row.custom else found
 
 
-def _of_row(row: Resource, definitions: Definitions) -> Iterator[Operation]:
+def _resource_operations(row: Resource, definitions: Definitions) -> Iterator[OpenApiOperation]:
     kind = row.kind
     gvk = (kind.group, kind.version, kind.kind)
-    name, listed = definitions.name(gvk), definitions.name((*gvk[:2], row.list_kind))
+    name, listed = (
+        definitions.definition_name(gvk),
+        definitions.definition_name((*gvk[:2], row.list_kind)),
+    )
     collection = kind.path("{namespace}" if kind.namespaced else "")
     item = f"{collection}/{{name}}"
     words = kind.group.replace("-", ".").split(".")[: None if row.custom else 1]
     label = f"{''.join(map(str.capitalize, words)) or 'Core'}{kind.version.capitalize()}"
     scope = f"{label}Namespaced{kind.kind}" if kind.namespaced else f"{label}{kind.kind}"
 
-    def operation(
+    def build_operation(
         path: str, method: str, action: str, body: str | None = None, response: str | None = name
-    ) -> Operation:
-        return Operation(path, method, action, f"{action}{scope}", gvk, body, response)
+    ) -> OpenApiOperation:
+        return OpenApiOperation(path, method, action, f"{action}{scope}", gvk, body, response)
 
     if "list" in row.verbs:
-        yield operation(collection, "get", "list", response=listed)
+        yield build_operation(collection, "get", "list", response=listed)
         if kind.namespaced:
             everywhere = f"list{label}{kind.kind}ForAllNamespaces"
-            yield Operation(kind.path(), "get", "list", everywhere, gvk, None, listed)
+            yield OpenApiOperation(kind.path(), "get", "list", everywhere, gvk, None, listed)
     if "create" in row.verbs:
-        yield operation(collection, "post", "post", body=name)
+        yield build_operation(collection, "post", "post", body=name)
     if "deletecollection" in row.verbs:
-        yield operation(collection, "delete", "deletecollection", DELETE_OPTIONS, STATUS)
+        yield build_operation(collection, "delete", "deletecollection", DELETE_OPTIONS, STATUS)
     for verb, method, action in _ITEM:
         if verb in row.verbs:
             body = PATCH_BODY if verb == "patch" else name if verb == "update" else None
-            yield operation(item, method, action, body)
+            yield build_operation(item, method, action, body)
     if "delete" in row.verbs:
         told = name if row.returns_deleted else STATUS
-        yield operation(item, "delete", "delete", DELETE_OPTIONS, told)
+        yield build_operation(item, "delete", "delete", DELETE_OPTIONS, told)
     for sub in row.subresources:
-        yield from _of_subresource(row, sub, f"{item}/{sub.name}", scope, definitions)
+        yield from _subresource_operations(row, sub, f"{item}/{sub.name}", scope, definitions)
 
 
-def _of_subresource(
+def _subresource_operations(
     row: Resource, sub: Subresource, path: str, scope: str, definitions: Definitions
-) -> Iterator[Operation]:
+) -> Iterator[OpenApiOperation]:
     gvk = sub.body or (row.kind.group, row.kind.version, row.kind.kind)
-    name = definitions.name(gvk)
+    name = definitions.definition_name(gvk)
     label = f"{scope}{sub.name.capitalize()}"
     options = _OPTIONS.get(sub.name, ())
     if sub.name == "proxy":
-        yield from _proxied(row, path, gvk)
+        yield from _proxy_operations(row, path, gvk)
         return
     if name is None:  # exec, attach, portforward: a stream, not an object
         for method in ("get", "post"):
             id_ = f"connect{method}{label}"
-            yield Operation(path, method, "connect", id_, gvk, None, None, options)
+            yield OpenApiOperation(path, method, "connect", id_, gvk, None, None, options)
         return
     if "create" in sub.verbs:
-        yield Operation(path, "post", "post", f"post{label}", gvk, name, name)
+        yield OpenApiOperation(path, "post", "post", f"post{label}", gvk, name, name)
     for verb, method, action in _ITEM:
         if verb in sub.verbs:
             body = PATCH_BODY if verb == "patch" else name if verb == "update" else None
             response = None if sub.name == "log" else name  # a log is text
-            yield Operation(path, method, action, f"{action}{label}", gvk, body, response, options)
+            yield OpenApiOperation(
+                path, method, action, f"{action}{label}", gvk, body, response, options
+            )
 
 
-def _proxied(row: Resource, path: str, gvk: GVK) -> Iterator[Operation]:
+def _proxy_operations(row: Resource, path: str, gvk: GVK) -> Iterator[OpenApiOperation]:
     """Yield the OpenAPI operations of a `proxy` subresource, with and without a further path."""
     scope = f"{'Namespaced' if row.kind.namespaced else ''}{row.kind.kind}Proxy"
     for where, tail in ((path, ""), (f"{path}/{{path}}", "WithPath")):
         for method in _METHODS:
             name = f"connectCoreV1{method.capitalize()}{scope}{tail}"
-            yield Operation(where, method, "connect", name, gvk, None, None)
+            yield OpenApiOperation(where, method, "connect", name, gvk, None, None)

@@ -3,8 +3,13 @@
 from collections.abc import Sequence
 from typing import Any
 
-from wherry.apiserver.documents.openapi.closure import closure
-from wherry.apiserver.documents.openapi.operations import JSON_TYPES, TEXT, UNAUTHORIZED, Operation
+from wherry.apiserver.documents.openapi.closure import reachable_definitions
+from wherry.apiserver.documents.openapi.operations import (
+    JSON_TYPES,
+    TEXT,
+    UNAUTHORIZED,
+    OpenApiOperation,
+)
 from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
 
 _PREFIX = "#/components/schemas/"
@@ -18,17 +23,22 @@ _UNIONS: dict[str, dict[str, Any]] = {
 }
 
 
-def document(
-    ops: Sequence[Operation], types: dict[str, dict[str, Any]], version: str
+def render_document(
+    ops: Sequence[OpenApiOperation], types: dict[str, dict[str, Any]], version: str
 ) -> dict[str, Any]:
     """Return the OpenAPI 3.0 document for `ops`, with the schemas that they refer to."""
     paths: dict[str, dict[str, Any]] = {}
     for op in ops:
         item = paths.setdefault(op.path, {})
-        item[op.method] = _operation(op)
+        item[op.method] = _render_operation(op)
         if op.path_parameters:
-            item["parameters"] = [_parameter(n, "path", "string") for n in op.path_parameters]
-    schemas = {name: _schema(schema, name) for name, schema in closure(ops, types).items()}
+            item["parameters"] = [
+                _render_parameter(n, "path", "string") for n in op.path_parameters
+            ]
+    schemas = {
+        name: _render_schema(schema, name)
+        for name, schema in reachable_definitions(ops, types).items()
+    }
     return {
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": version},
@@ -37,34 +47,38 @@ def document(
     }
 
 
-def _operation(op: Operation) -> dict[str, Any]:
-    told = _content(JSON_TYPES, op.response) if op.response else {"*/*": {"schema": TEXT}}
-    responses = {code: {"description": name, "content": told} for code, name in op.codes}
+def _render_operation(op: OpenApiOperation) -> dict[str, Any]:
+    told = _render_content(JSON_TYPES, op.response) if op.response else {"*/*": {"schema": TEXT}}
+    responses = {
+        code: {"description": name, "content": told} for code, name in op.success_responses
+    }
     unauthorized, name = UNAUTHORIZED
     out: dict[str, Any] = {
         "operationId": op.id,
         "responses": responses | {unauthorized: {"description": name}},
         "x-kubernetes-action": op.action,
-        "x-kubernetes-group-version-kind": op.described_gvk,
+        "x-kubernetes-group-version-kind": op.gvk_extension,
     }
-    if op.query:
-        out["parameters"] = [_parameter(name, "query", kind) for name, kind in op.query]
+    if op.query_parameters:
+        out["parameters"] = [
+            _render_parameter(name, "query", kind) for name, kind in op.query_parameters
+        ]
     if op.body:
-        body: dict[str, Any] = {"content": _content(op.consumes, op.body)}
+        body: dict[str, Any] = {"content": _render_content(op.consumes, op.body)}
         out["requestBody"] = body | ({"required": True} if op.needs_body else {})
     return out
 
 
-def _content(media_types: Sequence[str], name: str) -> dict[str, Any]:
+def _render_content(media_types: Sequence[str], name: str) -> dict[str, Any]:
     return {media: {"schema": {"$ref": _PREFIX + name}} for media in media_types}
 
 
-def _parameter(name: str, place: str, kind: str) -> dict[str, Any]:
+def _render_parameter(name: str, place: str, kind: str) -> dict[str, Any]:
     required = {"required": True} if place == "path" else {}
     return {"name": name, "in": place, "schema": {"type": kind, "uniqueItems": True}} | required
 
 
-def _schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
+def _render_schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
     """Convert a definition to an OpenAPI 3.0 schema, with `$ref`s to `#/components/schemas/`.
 
     A `$ref` with sibling keys is wrapped in `allOf`, or readers would drop its description.
@@ -78,8 +92,8 @@ def _schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
     # Go omits what is empty, so a document that has it does not survive being read and written.
     out = {key: value for key, value in schema.items() if value or key not in _NOT_EMPTY}
     if "properties" in out:
-        out["properties"] = {key: _schema(sub) for key, sub in schema["properties"].items()}
+        out["properties"] = {key: _render_schema(sub) for key, sub in schema["properties"].items()}
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
-            out[key] = _schema(schema[key])
+            out[key] = _render_schema(schema[key])
     return out

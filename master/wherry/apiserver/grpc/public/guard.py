@@ -16,13 +16,19 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 
 from wherry.api.errors import BadRequestError, StatusError, TimeoutStatusError, UnauthorizedError
-from wherry.apiserver.grpc.calls import Bounds, Call, Caller, Calls, metadata_and_token
-from wherry.apiserver.grpc.errors import abort
-from wherry.apiserver.grpc.public.relay import Relay
+from wherry.apiserver.grpc.calls import (
+    Call,
+    CallCredentials,
+    CallHandler,
+    RequestLimits,
+    metadata_and_token,
+)
+from wherry.apiserver.grpc.errors import abort_call
+from wherry.apiserver.grpc.public.relay import ConnectionRelay
 from wherry.apiserver.grpc.unreadable import UNREADABLE, Handler
 
 
-class Guard(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
+class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
     """Wraps all methods, those of health and reflection too.
 
     `find_relay` returns the relay behind one of grpcio's peers, and `accepted` is called for each
@@ -31,9 +37,9 @@ class Guard(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic on
 
     def __init__(
         self,
-        calls: Calls,
-        bounds: Bounds,
-        find_relay: Callable[[str], Relay | None],
+        calls: CallHandler,
+        bounds: RequestLimits,
+        find_relay: Callable[[str], ConnectionRelay | None],
         accepted: Callable[[], None],
     ) -> None:
         self._calls = calls
@@ -49,7 +55,7 @@ class Guard(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic on
                 try:
                     await self._serve(handler_call_details.method, handler, context)
                 except StatusError as error:
-                    await abort(context, error)
+                    await abort_call(context, error)
 
         return handler and grpc.stream_stream_rpc_method_handler(serve)
 
@@ -58,7 +64,7 @@ class Guard(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic on
         if relay is None:  # its connection has ended meanwhile
             raise UnauthorizedError("Unauthorized")
         metadata, token = metadata_and_token(context)
-        caller = Caller(relay.certificate, token, metadata, relay.address, self._bounds)
+        caller = CallCredentials(relay.certificate, token, metadata, relay.address, self._bounds)
         try:
             await self._calls.authenticate(caller, method)
         except StatusError:
@@ -68,7 +74,7 @@ class Guard(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic on
         self._accepted()
         relay.calls += 1
         try:
-            await _GuardedCall(context, handler, relay, caller, self._bounds).perform()
+            await _GuardedCall(context, handler, relay, caller, self._bounds).run_handler()
         except asyncio.CancelledError:
             # `Sessions` cancels the streams of a removed user, for which grpcio sends no status.
             await self._calls.authenticate(caller, method)
@@ -81,7 +87,12 @@ class _GuardedCall:
     """Runs a method's handler, and stands for grpcio's context towards it."""
 
     def __init__(
-        self, context: Call, handler: Handler, relay: Relay, caller: Caller, bounds: Bounds
+        self,
+        context: Call,
+        handler: Handler,
+        relay: ConnectionRelay,
+        caller: CallCredentials,
+        bounds: RequestLimits,
     ) -> None:
         self.caller = caller
         self._context = context
@@ -93,26 +104,28 @@ class _GuardedCall:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)
 
-    async def perform(self) -> None:
+    async def run_handler(self) -> None:
         handler = self._handler
         if handler.request_streaming:
-            await self._reply(handler.stream_stream(self._requests(), self))
+            await self._send_replies(handler.stream_stream(self._read_requests(), self))
             if self._unreadable:
                 _refuse_unreadable()
             return
         try:
             async with asyncio.timeout(self._limits.body_s):
-                data = await self._read()
+                data = await self._read_message()
         except TimeoutError as error:
             raise TimeoutStatusError("the request did not arrive in time") from error
         if data is None or (request := self._decode(data)) is None:
             _refuse_unreadable()
         method = handler.unary_unary or handler.unary_stream
         # An ordinary watch must not count as a client that has held memory for a long time.
-        with self._relay.holding(len(data) if len(data) > self._limits.header_bytes else 0):
-            await self._reply(method(request, self))
+        with self._relay.track_buffered_bytes(
+            len(data) if len(data) > self._limits.header_bytes else 0
+        ):
+            await self._send_replies(method(request, self))
 
-    async def _reply(self, replies: Any) -> None:
+    async def _send_replies(self, replies: Any) -> None:
         """Send what a handler yields or returns; one that returns None has called `write`."""
         if inspect.isasyncgen(replies):
             async for reply in replies:
@@ -122,21 +135,23 @@ class _GuardedCall:
 
     async def write(self, reply: Any) -> None:
         data = self._handler.response_serializer(reply)
-        stalled = asyncio.get_running_loop().call_later(self._limits.write_stall_s, self._relay.cut)
+        stalled = asyncio.get_running_loop().call_later(
+            self._limits.write_stall_s, self._relay.drop_connection
+        )
         try:
-            with self._relay.holding(len(data)):
+            with self._relay.track_buffered_bytes(len(data)):
                 await self._context.write(data)
         finally:
             stalled.cancel()
 
-    async def _requests(self) -> AsyncIterator[Any]:
-        while (data := await self._read()) is not None:
+    async def _read_requests(self) -> AsyncIterator[Any]:
+        while (data := await self._read_message()) is not None:
             if (request := self._decode(data)) is None:
                 return
             yield request
 
-    async def _read(self) -> bytes | None:
-        with self._relay.reading():
+    async def _read_message(self) -> bytes | None:
+        with self._relay.track_incoming_bytes():
             data = await self._context.read()
         return data if isinstance(data, bytes) else None
 

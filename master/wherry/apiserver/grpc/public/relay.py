@@ -8,14 +8,14 @@ from typing import Final
 
 from wherry.apiserver.grpc.server import MAX_MESSAGE_BYTES
 from wherry.http import HttpServer
-from wherry.pki.tls import presented
+from wherry.pki.tls import peer_certificate_chain
 
 _CHUNK_BYTES: Final = 64 * 1024
 _UNAUTHENTICATED_BYTES: Final = 128 * 1024
 """How much is passed on before a call has authenticated: enough for the largest metadata."""
 
 
-class Relay:
+class ConnectionRelay:
     """A client's connection. It shares the limits, the time and the memory budget of `http`.
 
     Attributes:
@@ -28,7 +28,7 @@ class Relay:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, http: HttpServer
     ) -> None:
         self.address = str((writer.get_extra_info("peername") or ("",))[0])
-        self.certificate = presented(writer.get_extra_info("ssl_object"))
+        self.certificate = peer_certificate_chain(writer.get_extra_info("ssl_object"))
         self.calls = 0
         self.held = 0
         self._reader, self._writer = reader, writer
@@ -43,7 +43,7 @@ class Relay:
         self._holding_since = math.inf
 
     async def run(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Copy between the client and this connection to grpcio, until one ends or `cut`."""
+        """Copy between the client and this connection to grpcio, until one ends or `drop_connection`."""
         async with asyncio.TaskGroup() as tasks:
             copies = (
                 tasks.create_task(self._copy_requests(writer)),
@@ -59,7 +59,7 @@ class Relay:
                 if backend.is_closing():
                     return  # `_copy_replies` still delivers what grpcio has sent
                 backend.write(data)
-                self._count_incomplete(len(data))
+                self._count_partial_message_bytes(len(data))
                 await backend.drain()
                 self._allowance_bytes -= len(data)
                 if self._allowance_bytes <= 0:
@@ -78,65 +78,65 @@ class Relay:
                 await self._writer.wait_closed()
         self.ended.set()
 
-    def cut(self) -> None:
+    def drop_connection(self) -> None:
         """Close the connection at once; grpcio then cancels its calls."""
         self._writer.transport.abort()
         self.ended.set()
-        self._update_held()
+        self._update_memory_budget()
 
     # Callers without credentials
 
     @property
-    def authenticated(self) -> bool:
+    def is_authenticated(self) -> bool:
         return self._authenticated.is_set()
 
     def note_authentication(self, *, succeeded: bool) -> None:
         """Lift the bounds of a new connection, or restore them once its credentials fail."""
         if succeeded:
             self._authenticated.set()
-        elif self.authenticated and not self.calls:
+        elif self.is_authenticated and not self.calls:
             self._authenticated.clear()
             self._unauthenticated_since = self._http.now
             self._allowance_bytes = _UNAUTHENTICATED_BYTES
 
     @property
-    def overdue(self) -> bool:
+    def is_authentication_overdue(self) -> bool:
         """Whether the client has not authenticated in the time that REST allows for headers."""
         waited_s = self._http.now - self._unauthenticated_since
-        return not self.authenticated and waited_s > self._http.limits.header_s
+        return not self.is_authenticated and waited_s > self._http.limits.header_s
 
-    # Memory, as a `wherry.http.bounds.Holder`
+    # Memory, as a `wherry.http.bounds.BufferHolder`
 
     def holding_since(self) -> float:
         return self._holding_since
 
     @contextmanager
-    def holding(self, size: int) -> Iterator[None]:
+    def track_buffered_bytes(self, size: int) -> Iterator[None]:
         """Count a request that is being served, or a reply that the client has not taken yet."""
         self._message_bytes += size
-        self._update_held()
+        self._update_memory_budget()
         try:
             yield
         finally:
             self._message_bytes -= size
-            self._update_held()
+            self._update_memory_budget()
 
     @contextmanager
-    def reading(self) -> Iterator[None]:
+    def track_incoming_bytes(self) -> Iterator[None]:
         """Count what arrives while a call waits for a request, since grpcio buffers all of it."""
         self._readers += 1
         try:
             yield
         finally:
             self._readers -= 1
-            self._count_incomplete(0)
+            self._count_partial_message_bytes(0)
 
-    def _count_incomplete(self, size: int) -> None:
+    def _count_partial_message_bytes(self, size: int) -> None:
         most = self._readers * MAX_MESSAGE_BYTES
         self._incomplete_bytes = min(self._incomplete_bytes + size, most)
-        self._update_held()
+        self._update_memory_budget()
 
-    def _update_held(self) -> None:
+    def _update_memory_budget(self) -> None:
         size = 0 if self.ended.is_set() else self._incomplete_bytes + self._message_bytes
         self._holding_since = min(self._holding_since, self._http.now) if size else math.inf
-        self._http.holdings.hold(self, size, self._http.now)
+        self._http.holdings.record_usage(self, size, self._http.now)

@@ -12,9 +12,9 @@ from typing import Final
 
 import grpc.aio
 
-from wherry.apiserver.grpc.calls import Bounds
-from wherry.apiserver.grpc.public.guard import Guard
-from wherry.apiserver.grpc.public.relay import Relay
+from wherry.apiserver.grpc.calls import RequestLimits
+from wherry.apiserver.grpc.public.guard import AuthInterceptor
+from wherry.apiserver.grpc.public.relay import ConnectionRelay
 from wherry.apiserver.grpc.server import DRAIN_S, OPTIONS, GrpcServer
 from wherry.http import HttpServer
 
@@ -42,16 +42,16 @@ class PublicGrpcServer:
     ) -> None:
         self._internal = internal
         self._http = http
-        bounds = Bounds(http.limits, http.flight, watch_s)
-        self._guard = Guard(internal.service.calls, bounds, self._find_relay, accepted)
-        self._relays: dict[str, Relay] = {}  # by socket name, oldest first
+        bounds = RequestLimits(http.limits, http.flight, watch_s)
+        self._guard = AuthInterceptor(internal.service.calls, bounds, self._find_relay, accepted)
+        self._relays: dict[str, ConnectionRelay] = {}  # by socket name, oldest first
         self._numbers = count()  # never reused, so that a late call finds no other client's relay
         self._tasks: asyncio.TaskGroup | None = None
         self._backend = AsyncExitStack()
         self._starting = asyncio.Lock()
         self._socket: Path | None = None
 
-    def protocol(self) -> asyncio.Protocol:
+    def create_protocol(self) -> asyncio.Protocol:
         """Return the protocol for a connection that has negotiated HTTP/2."""
         return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accept)
 
@@ -61,7 +61,7 @@ class PublicGrpcServer:
             try:
                 while True:
                     await asyncio.sleep(_SWEEP_S)
-                    self._cut_overdue()
+                    self._abort_unauthenticated()
             finally:
                 self._tasks = None
                 async with self._starting:
@@ -71,33 +71,35 @@ class PublicGrpcServer:
                         for relay in [*self._relays.values()]:
                             await relay.ended.wait()
 
-    def _cut_overdue(self) -> None:
-        for relay in [each for each in self._relays.values() if each.overdue]:
-            relay.cut()
+    def _abort_unauthenticated(self) -> None:
+        for relay in [each for each in self._relays.values() if each.is_authentication_overdue]:
+            relay.drop_connection()
 
-    def _find_relay(self, peer: str) -> Relay | None:
+    def _find_relay(self, peer: str) -> ConnectionRelay | None:
         return self._relays.get(peer.rpartition("/")[2])
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._tasks is None or not self._make_room():
+        if self._tasks is None or not self._evict_idle_connection():
             writer.transport.abort()
             return
         name = str(next(self._numbers))
-        relay = self._relays[name] = Relay(reader, writer, self._http)
+        relay = self._relays[name] = ConnectionRelay(reader, writer, self._http)
         self._tasks.create_task(self._run_relay(name, relay))
 
-    def _make_room(self) -> bool:
+    def _evict_idle_connection(self) -> bool:
         """At the limit, cut the oldest connection without calls, unauthenticated ones first."""
         if len(self._relays) < self._http.limits.connections:
             return True
         idle = [name for name, relay in self._relays.items() if not relay.calls]
         if idle:
-            self._relays.pop(min(idle, key=lambda name: self._relays[name].authenticated)).cut()
+            self._relays.pop(
+                min(idle, key=lambda name: self._relays[name].is_authenticated)
+            ).drop_connection()
         return bool(idle)
 
-    async def _run_relay(self, name: str, relay: Relay) -> None:
+    async def _run_relay(self, name: str, relay: ConnectionRelay) -> None:
         try:
-            reader, writer = await self._connect(name)
+            reader, writer = await self._connect_to_backend(name)
             try:
                 await relay.run(reader, writer)
             finally:
@@ -108,9 +110,11 @@ class PublicGrpcServer:
             log.exception("cannot serve gRPC to %s", relay.address)
         finally:
             self._relays.pop(name, None)
-            relay.cut()
+            relay.drop_connection()
 
-    async def _connect(self, name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connect_to_backend(
+        self, name: str
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         async with self._starting:
             if self._tasks is None:
                 raise ConnectionRefusedError("the API server is shutting down")

@@ -15,28 +15,28 @@ from msgspec.structs import replace
 
 from wherry.api import Object
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
-from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.plan import Current, Guard, Plan
+from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.plan import CurrentObject, TxnGuard, WritePlan
 from wherry.apiserver.registry import change
-from wherry.apiserver.registry.custom.definitions import RETRY_S, Definition, Definitions
+from wherry.apiserver.registry.custom.definitions import RETRY_S, CrdTracker, TrackedCrd
 from wherry.apiserver.registry.custom.storage import DEFINITIONS
-from wherry.apiserver.registry.parts import Parts
+from wherry.apiserver.registry.parts import RegistryDependencies
 from wherry.apiserver.registry.remove import plan_deletion
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
-from wherry.store.kv import Compare, Target
+from wherry.store.kv import Compare, CompareTarget
 
 log = logging.getLogger(__name__)
 _SELF: Final = User("system:apiserver", ("system:masters",))
 _FAILED_S: Final = 5.0
 
 
-class DefinitionController:
+class CrdController:
     """The control loop of CustomResourceDefinitions, inside the API server."""
 
-    def __init__(self, definitions: Definitions, parts: Parts) -> None:
+    def __init__(self, definitions: CrdTracker, parts: RegistryDependencies) -> None:
         self._definitions = definitions
         self._parts = parts
 
@@ -47,10 +47,10 @@ class DefinitionController:
         """
         await self._definitions.synced.wait()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._repeat(self._write_status))
-            tasks.create_task(self._repeat(self._finalize))
+            tasks.create_task(self._loop_over_crds(self._write_status))
+            tasks.create_task(self._loop_over_crds(self._finalize_crd))
 
-    async def _repeat(self, step: Callable[[Definition], Awaitable[float | None]]) -> None:
+    async def _loop_over_crds(self, step: Callable[[TrackedCrd], Awaitable[float | None]]) -> None:
         """Call `step` for every CRD after each change, or after the seconds that `step` returns."""
         changed = asyncio.Event()
         self._definitions.listeners.append(changed.set)
@@ -71,18 +71,18 @@ class DefinitionController:
                 async with asyncio.timeout(min(filter(None, waits_s), default=None)):
                     await changed.wait()
 
-    async def _write_status(self, known: Definition) -> None:
+    async def _write_status(self, known: TrackedCrd) -> None:
         crd = known.object
         others = (each.object for each in self._definitions.known.values() if each is not known)
         wanted = status.reconcile(
-            crd, _taken(crd["spec"]["group"], others), now=self._parts.clock.now()
+            crd, _names_in_use(crd["spec"]["group"], others), now=self._parts.clock.now()
         )
         if wanted != crd["status"]:
-            await self._update(crd | {"status": wanted}, "status")
-            await self._parts.catch_up()
-            await self._definitions.follow()  # the next one must find these names taken
+            await self._update_crd(crd | {"status": wanted}, "status")
+            await self._parts.wait_for_cache_sync()
+            await self._definitions.sync_crds()  # the next one must find these names taken
 
-    async def _finalize(self, known: Definition) -> float | None:
+    async def _finalize_crd(self, known: TrackedCrd) -> float | None:
         """Delete a terminating CRD's custom resources, then remove its cleanup finalizer.
 
         Return the seconds after which to retry, None if nothing is left to do. No custom resource
@@ -93,22 +93,26 @@ class DefinitionController:
             return None
         if known.follower is not None:
             cache = known.follower.cache
-            current = self._parts.cached(DEFINITIONS, "", meta["name"])
+            current = self._parts.get_cached(DEFINITIONS, "", meta["name"])
             if current is None or current.revision != known.revision:
                 return RETRY_S  # what the cache has may belong to a successor
-            unchanged = Guard(Compare(current.key, Target.MOD, "=", current.revision), _changed)
+            unchanged = TxnGuard(
+                Compare(current.key, CompareTarget.MOD, "=", current.revision), _crd_changed_error
+            )
             for entry in cache.entries.all():
                 if not entry.index.metadata.deletion_timestamp:
-                    await self._delete(cache.resource, entry, unchanged)
-            await self._parts.catch_up()
+                    await self._delete_custom_resource(cache.resource, entry, unchanged)
+            await self._parts.wait_for_cache_sync()
             if cache.count():
                 return RETRY_S
         meta = known.object["metadata"]
         kept = [name for name in meta.get("finalizers", ()) if name != status.CLEANUP]
-        await self._update(known.object | {"metadata": meta | {"finalizers": kept}})
+        await self._update_crd(known.object | {"metadata": meta | {"finalizers": kept}})
         return None
 
-    async def _delete(self, stored: Resource, entry: Entry, unchanged: Guard) -> None:
+    async def _delete_custom_resource(
+        self, stored: Resource, entry: CacheEntry, unchanged: TxnGuard
+    ) -> None:
         """Delete a custom resource without admission or conversion, whose webhooks may be gone.
 
         The guard `unchanged` fails if the CRD has changed, so that removing the CRD's finalizer
@@ -120,15 +124,15 @@ class DefinitionController:
             DeleteOptions(uid=meta.uid),
         )
 
-        async def transform(current: Current) -> Plan:
+        async def transform(current: CurrentObject) -> WritePlan:
             old = current.decode()
             plan = plan_deletion(self._parts, request, old, old, current, options)
             return replace(plan, guards=[*plan.guards, unchanged])
 
         with suppress(NotFoundError):
-            await self._parts.writer.change(request, transform)
+            await self._parts.writer.update_or_delete(request, transform)
 
-    async def _update(self, crd: Object, subresource: str = "") -> None:
+    async def _update_crd(self, crd: Object, subresource: str = "") -> None:
         request = ApiRequest(
             "update",
             DEFINITIONS,
@@ -141,11 +145,11 @@ class DefinitionController:
         await change.update(self._parts, request, crd)
 
 
-def _changed() -> ConflictError:
+def _crd_changed_error() -> ConflictError:
     return ConflictError("the CustomResourceDefinition has changed")
 
 
-def _taken(group: str, others: Iterable[Object]) -> Iterator[Object]:
+def _names_in_use(group: str, others: Iterable[Object]) -> Iterator[Object]:
     """Yield the names in use in an API group: of built-in kinds, and of the CRDs in `others`."""
     yield from ({"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group)
     yield from (o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group)

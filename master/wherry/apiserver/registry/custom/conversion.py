@@ -19,11 +19,11 @@ from wherry.api import Object
 from wherry.api.errors import UnavailableError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, encode, with_revision
-from wherry.apiserver.long_work import portions
+from wherry.apiserver.long_work import split_into_batches
 from wherry.apiserver.registry.custom import review
-from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.apiserver.tunnel.outbound import OutboundClient
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.schema.problem import Report
+from wherry.kinds.schema.problem import TypeCheckReport
 from wherry.system.name import new_uid
 
 _TIMEOUT_S: Final = 30
@@ -33,40 +33,42 @@ _STEP_OBJECTS: Final = 200
 _REMEMBERED_BYTES: Final = 32 << 20
 
 
-class Converter:
+class CustomResourceConverter:
     """Converts custom resources between the versions of their CustomResourceDefinition.
 
     Every method raises `InternalError` if the conversion webhook fails.
     """
 
-    def __init__(self, outbound: Outbound, rng: Random) -> None:
+    def __init__(self, outbound: OutboundClient, rng: Random) -> None:
         self._outbound = outbound
         self._rng = rng
         self._shown: OrderedDict[tuple[CustomVersion, bytes], bytes] = OrderedDict()
         self._bytes = 0
 
-    async def shown(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
+    async def to_served_version(
+        self, version: CustomVersion, stored: Sequence[bytes]
+    ) -> list[bytes]:
         """Convert stored custom resources, as JSON with resourceVersion, to `version`."""
         shown: list[bytes] = []
         sizes = (len(stored), _REVIEW_BYTES) if version.webhook else (_STEP_OBJECTS,)
-        for portion in portions(stored, *sizes):
+        for portion in split_into_batches(stored, *sizes):
             if shown:
                 await asyncio.sleep(0)
-            shown += await self._shown_at_once(version, portion)
+            shown += await self._convert_batch(version, portion)
         return shown
 
-    async def _shown_at_once(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
+    async def _convert_batch(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
         found = {raw: self._shown.get((version, raw), b"") for raw in stored}
         if missing := [raw for raw, known in found.items() if not known]:
-            objects = [_read(version, raw) for raw in missing]
+            objects = [_decode_and_default(version, raw) for raw in missing]
             converted = await self.convert(version, objects, version.api_version)
             for raw, obj in zip(missing, converted, strict=True):
                 made = with_revision(encode(obj), int(obj["metadata"]["resourceVersion"]))
                 found[raw] = raw if made == raw else made  # shared with the watch cache
-                self._remember(version, raw, found[raw])
+                self._cache_conversion(version, raw, found[raw])
         return [found[raw] for raw in stored]
 
-    async def stored(self, version: CustomVersion, value: bytes) -> bytes:
+    async def to_storage_version(self, version: CustomVersion, value: bytes) -> bytes:
         """Convert the JSON of a custom resource from `version` to the CRD's storage version."""
         if version.api_version == version.storage:
             return value
@@ -79,30 +81,32 @@ class Converter:
         """Convert custom resources from any versions of their CRD to `api_version`."""
         others = [obj for obj in objects if obj["apiVersion"] != api_version]
         if others and version.webhook is not None:
-            others = await self._ask(version.webhook, others, api_version)
+            others = await self._call_conversion_webhook(version.webhook, others, api_version)
         prune = version.schemas[api_version].prune
-        made = (prune(obj, None, Report()) | {"apiVersion": api_version} for obj in others)
+        made = (prune(obj, None, TypeCheckReport()) | {"apiVersion": api_version} for obj in others)
         return [obj if obj["apiVersion"] == api_version else next(made) for obj in objects]
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cache, which would keep the schemas of former definitions in memory."""
         self._shown.clear()
         self._bytes = 0
 
-    async def _ask(self, webhook: Object, objects: list[Object], api_version: str) -> list[Object]:
-        asked = review.review_of(webhook, objects, api_version, new_uid(self._rng))
+    async def _call_conversion_webhook(
+        self, webhook: Object, objects: list[Object], api_version: str
+    ) -> list[Object]:
+        asked = review.build_conversion_review(webhook, objects, api_version, new_uid(self._rng))
         who = f"conversion webhook for {objects[0]['apiVersion']}, Kind={objects[0]['kind']}"
         try:
-            answer = await self._outbound.post(
+            answer = await self._outbound.post_to_webhook(
                 webhook["clientConfig"], orjson.dumps(asked), timeout_s=_TIMEOUT_S
             )
-            return review.converted(asked, answer)
+            return review.read_converted_objects(asked, answer)
         except UnavailableError as error:
-            raise refusal.internal(f"{who} failed: {error}") from error
+            raise refusal.internal_error(f"{who} failed: {error}") from error
         except ValueError as error:
-            raise refusal.internal(f"{who} {error}") from error
+            raise refusal.internal_error(f"{who} {error}") from error
 
-    def _remember(self, version: CustomVersion, raw: bytes, shown: bytes) -> None:
+    def _cache_conversion(self, version: CustomVersion, raw: bytes, shown: bytes) -> None:
         if (version, raw) not in self._shown:
             self._shown[version, raw] = shown
             self._bytes += max(len(raw), len(shown))
@@ -111,12 +115,12 @@ class Converter:
             self._bytes -= max(len(raw), len(shown))
 
 
-def _read(version: CustomVersion, raw: bytes) -> Object:
+def _decode_and_default(version: CustomVersion, raw: bytes) -> Object:
     """Decode a stored custom resource, and prune and default it by its own version's schema.
 
     An object of a version that the CRD no longer has is returned as it is.
     """
     obj = decode(raw)
     if (schema := version.schemas.get(obj["apiVersion"])) is not None:
-        obj = schema.default(schema.prune(obj, None, Report()))
+        obj = schema.apply_defaults(schema.prune(obj, None, TypeCheckReport()))
     return obj

@@ -18,12 +18,12 @@ from wherry.api import Object
 from wherry.api.errors import WherryError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.feed import CacheFollower, Feed
-from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.registry.custom.conversion import Converter
+from wherry.apiserver.cache.feed import CacheSubscriber, StoreFeed
+from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
 from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
-from wherry.kinds.custom.rows import served_rows, stored_row
+from wherry.kinds.custom.rows import served_resources, storage_resource
 from wherry.kinds.custom.status import is_established
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Event, KeyValue
@@ -36,7 +36,7 @@ watches again: kopf exits on the 404."""
 _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 
 
-class Caches(dict[Resource, WatchCache]):
+class WatchCaches(dict[Resource, WatchCache]):
     """The watch cache of each resource.
 
     A custom resource's cache is found by its CRD's uid, since a CRD change replaces the `Resource`
@@ -50,15 +50,15 @@ class Caches(dict[Resource, WatchCache]):
 
     def __missing__(self, row: Resource) -> WatchCache:
         if row.custom is None or row.custom.uid not in self.custom:
-            raise refusal.not_defined()
+            raise refusal.resource_not_served()
         return self.custom[row.custom.uid]
 
 
-class Changes:
+class CrdChangeSignal:
     """A `Follower` that sets `event` whenever a CustomResourceDefinition changes."""
 
-    prefix = DEFINITIONS.prefix()
-    owns = staticmethod(DEFINITIONS.owns)
+    prefix = DEFINITIONS.key_prefix()
+    owns = staticmethod(DEFINITIONS.owns_key)
 
     def __init__(self) -> None:
         self.event = asyncio.Event()
@@ -66,12 +66,12 @@ class Changes:
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002
         self.event.set()
 
-    def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
         self.event.set()
 
 
 @dataclass(slots=True)
-class Definition:
+class TrackedCrd:
     """A CustomResourceDefinition as last seen, with its watch cache and served resources.
 
     `follower` is None, and there is no cache, if the CRD has the name of a built-in kind.
@@ -79,11 +79,11 @@ class Definition:
 
     revision: int
     object: Object
-    follower: CacheFollower | None
+    follower: CacheSubscriber | None
     rows: Sequence[Resource] = ()
 
 
-class Definitions:
+class CrdTracker:
     """Keeps the watch caches and the catalogue in step with the CustomResourceDefinitions.
 
     `known` has the CRDs by uid. The `listeners` are called after each change.
@@ -91,11 +91,11 @@ class Definitions:
 
     def __init__(
         self,
-        feed: Feed,
-        changes: Changes,
-        caches: Caches,
+        feed: StoreFeed,
+        changes: CrdChangeSignal,
+        caches: WatchCaches,
         catalogue: Catalogue,
-        converter: Converter,
+        converter: CustomResourceConverter,
         new_cache: Callable[[Resource], WatchCache],
     ) -> None:
         self._feed = feed
@@ -105,7 +105,7 @@ class Definitions:
         self._converter = converter
         self._new_cache = new_cache
         self._following = asyncio.Lock()
-        self.known: dict[str, Definition] = {}
+        self.known: dict[str, TrackedCrd] = {}
         self.listeners: list[Callable[[], None]] = []
         self.synced = asyncio.Event()
         catalogue.complete = False
@@ -116,7 +116,7 @@ class Definitions:
             await self._changed.wait()
             self._changed.clear()
             try:
-                await self.follow()
+                await self.sync_crds()
             except WherryError as error:
                 log.warning("cannot read custom resources: %s", error)
                 await asyncio.sleep(RETRY_S)
@@ -127,49 +127,51 @@ class Definitions:
             for listener in self.listeners:
                 listener()
 
-    async def follow(self) -> None:
+    async def sync_crds(self) -> None:
         """Update `known`, the caches and the catalogue from the CRDs in the watch cache."""
         async with self._following:
-            await self._follow()
+            await self._sync_crds_once()
 
-    async def _follow(self) -> None:
+    async def _sync_crds_once(self) -> None:
         entries = {e.index.metadata.uid: e for e in self._caches[DEFINITIONS].entries.all()}
         for uid in [uid for uid in self.known if uid not in entries]:
-            self._drop(uid)
+            self._drop_crd(uid)
         for uid, entry in entries.items():
             if uid not in self.known or self.known[uid].revision != entry.revision:
                 try:
-                    await self._update(uid, entry)
+                    await self._update_crd(uid, entry)
                 except (LookupError, TypeError, AttributeError):  # written past the API
                     log.exception("ignored: %r is not a valid CRD", entry.key)
 
-    async def _update(self, uid: str, entry: Entry) -> None:
+    async def _update_crd(self, uid: str, entry: CacheEntry) -> None:
         crd = orjson.loads(entry.object)
         if uid in self.known and self.known[uid].object["spec"]["scope"] != crd["spec"]["scope"]:
-            self._drop(uid)  # possible until it is established
+            self._drop_crd(uid)  # possible until it is established
         known = self.known.get(uid)
-        if known is not None and _served(known.object) == _served(crd):
+        if known is not None and _serving_fields(known.object) == _serving_fields(crd):
             crd["spec"] = known.object["spec"]  # the rows refer to it, and it may take megabytes
         else:
-            known = known or Definition(entry.revision, crd, await self._join(uid, stored_row(crd)))
+            known = known or TrackedCrd(
+                entry.revision, crd, await self._start_watch_cache(uid, storage_resource(crd))
+            )
             self.known[uid] = known
-            self._publish(known, served_rows(crd) if is_established(crd) else ())
+            self._publish_resources(known, served_resources(crd) if is_established(crd) else ())
         known.revision, known.object = entry.revision, crd
 
-    async def _join(self, uid: str, row: Resource) -> CacheFollower | None:
+    async def _start_watch_cache(self, uid: str, row: Resource) -> CacheSubscriber | None:
         if row.kind.qualified in _BUILT_IN:
             return None
-        follower = CacheFollower(self._new_cache(row))
-        await self._feed.join(follower)
+        follower = CacheSubscriber(self._new_cache(row))
+        await self._feed.subscribe(follower)
         self._caches[row] = self._caches.custom[uid] = follower.cache
         return follower
 
-    def _publish(self, known: Definition, rows: Sequence[Resource]) -> None:
+    def _publish_resources(self, known: TrackedCrd, rows: Sequence[Resource]) -> None:
         if known.follower is None:
             return
         if known.rows:
             self._catalogue.remove(*known.rows)
-            self._converter.forget()
+            self._converter.clear_cache()
             if rows:
                 known.follower.cache.end_watches()
             else:
@@ -177,14 +179,14 @@ class Definitions:
         self._catalogue.add(*rows)
         known.rows = rows
 
-    def _drop(self, uid: str) -> None:
+    def _drop_crd(self, uid: str) -> None:
         known = self.known.pop(uid)
-        self._publish(known, ())
+        self._publish_resources(known, ())
         if known.follower is not None:
-            self._feed.leave(known.follower)
+            self._feed.unsubscribe(known.follower)
             del self._caches[self._caches.custom.pop(uid).resource]
 
 
-def _served(crd: Object) -> tuple[object, ...]:
+def _serving_fields(crd: Object) -> tuple[object, ...]:
     """Return the parts of a CRD whose change requires new `Resource` rows in the catalogue."""
     return crd["metadata"]["generation"], crd["status"].get("acceptedNames"), is_established(crd)

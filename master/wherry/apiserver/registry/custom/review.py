@@ -11,24 +11,26 @@ from wherry.apiserver.bodies import json_body
 from wherry.kinds.rules import names
 
 
-class _Result(View, frozen=True):
+class _ConversionResult(View, frozen=True):
     status: str = ""
     message: str | None = None
 
 
-class _Response(View, frozen=True):
+class _ConversionResponse(View, frozen=True):
     uid: str = ""
-    result: _Result = _Result()
+    result: _ConversionResult = _ConversionResult()
     converted_objects: list[Object] | None = None
 
 
-class _Review(View, frozen=True):
+class _ConversionReview(View, frozen=True):
     api_version: str = ""
     kind: str = ""
-    response: _Response | None = None
+    response: _ConversionResponse | None = None
 
 
-def review_of(webhook: Object, objects: Sequence[Object], api_version: str, uid: str) -> Object:
+def build_conversion_review(
+    webhook: Object, objects: Sequence[Object], api_version: str, uid: str
+) -> Object:
     """Return a ConversionReview request, in the webhook's first version that is v1 or v1beta1."""
     version = next(
         each for each in webhook["conversionReviewVersions"] if each in ("v1", "v1beta1")
@@ -40,7 +42,7 @@ def review_of(webhook: Object, objects: Sequence[Object], api_version: str, uid:
     }
 
 
-def converted(review: Object, answer: bytes) -> list[Object]:
+def read_converted_objects(review: Object, answer: bytes) -> list[Object]:
     """Return the converted objects in a conversion webhook's `answer` to the request `review`.
 
     Of an object's metadata, the webhook can change only labels and annotations.
@@ -50,21 +52,21 @@ def converted(review: Object, answer: bytes) -> list[Object]:
     """
     sent, wanted = review["request"]["objects"], review["request"]["desiredAPIVersion"]
     try:
-        objects = _objects(review, answer)
+        objects = _validate_response_objects(review, answer)
     except (UnreadableError, msgspec.ValidationError, ValueError) as error:
         raise ValueError(f"failed: {error}") from error
     if len(objects) != len(sent):
         raise ValueError(f"returned {len(objects)} objects, expected {len(sent)}")
     for index, (old, new) in enumerate(zip(sent, objects, strict=True)):
         try:
-            new["metadata"] = _metadata(old, new, wanted)
+            new["metadata"] = _converted_metadata(old, new, wanted)
         except (msgspec.ValidationError, ValueError) as error:
             raise ValueError(f"returned invalid object at index {index}: {error}") from error
     return objects
 
 
-def _objects(review: Object, answer: bytes) -> list[Object]:
-    got = msgspec.convert(json_body.decode(answer, duplicates=False)[0], _Review)
+def _validate_response_objects(review: Object, answer: bytes) -> list[Object]:
+    got = msgspec.convert(json_body.decode(answer, duplicates=False)[0], _ConversionReview)
     version, uid = review["apiVersion"], review["request"]["uid"]
     if got.response is None:
         raise ValueError("no response provided")
@@ -83,7 +85,7 @@ def _objects(review: Object, answer: bytes) -> list[Object]:
     return got.response.converted_objects or []
 
 
-def _metadata(old: Object, new: Object, api_version: str) -> Object:
+def _converted_metadata(old: Object, new: Object, api_version: str) -> Object:
     for what, wanted, found in (
         ("groupVersion", api_version, new.get("apiVersion")),
         ("kind", old["kind"], new.get("kind")),

@@ -13,7 +13,7 @@ import orjson
 from wherry.api.errors import BadRequestError, InvalidSelectorError
 from wherry.api.objects import Decoder, Meta
 from wherry.api.selectors import FieldTerm, parse_fields
-from wherry.apiserver.cache.storage import at_revision
+from wherry.apiserver.cache.storage import replace_revision
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import Resource
@@ -21,7 +21,7 @@ from wherry.kinds.resource import Resource
 _decode = Decoder(Meta)
 
 
-def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
+def parse_custom_field_selector(resource: Resource, selector: str) -> Sequence[FieldTerm]:
     """Parse a custom resource's field selector; return () if the watch cache can evaluate it.
 
     The cache can if the selector names only `metadata.name` and `metadata.namespace`.
@@ -38,23 +38,25 @@ def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
     ]
     for path in paths:
         if path not in resource.field_selectors:
-            raise BadRequestError(resource.unknown_field(path))
+            raise BadRequestError(resource.unknown_field_message(path))
     return terms if paths else ()
 
 
 def matches(terms: Sequence[FieldTerm], raw: bytes) -> bool:
     """Tell whether a custom resource matches all field selector `terms`; an absent field is ""."""
     obj = orjson.loads(raw)
-    return all((_text(value_at(obj, term.path)) == term.value) != term.negate for term in terms)
+    return all(
+        (_field_value_text(value_at(obj, term.path)) == term.value) != term.negate for term in terms
+    )
 
 
-def _text(value: object) -> str:
+def _field_value_text(value: object) -> str:
     if value is None:
         return ""
     return value if isinstance(value, str) else orjson.dumps(value).decode()
 
 
-class SelectedWatch:
+class FieldFilteredWatch:
     """Filters the watch events of a custom resource by a field selector.
 
     An object that starts or stops matching gives an ADDED or DELETED event. `selected` has the
@@ -78,5 +80,5 @@ class SelectedWatch:
                 yield replace(event, type=EventType.ADDED if last is None else EventType.MODIFIED)
             elif last is not None:
                 yield WatchEvent(
-                    EventType.DELETED, at_revision(last, event.revision), event.revision
+                    EventType.DELETED, replace_revision(last, event.revision), event.revision
                 )

@@ -7,7 +7,7 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.certificate import validate_approval
 
 
-def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
+def apply_approval(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
     """Return the CertificateSigningRequest `old` with the conditions of an `approval` update.
 
     Timestamps that the client left out are filled in.
@@ -15,7 +15,7 @@ def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Ob
     Raises:
         InvalidError: the conditions contradict each other or take an earlier decision back.
     """
-    conditions = _dated(sent, old, now)
+    conditions = _timestamped_conditions(sent, old, now)
     new = prepare.with_status(
         request, {**sent, "status": {**old.get("status", {}), "conditions": conditions}}, old
     )
@@ -23,15 +23,15 @@ def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Ob
     return new
 
 
-def dated(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
+def with_condition_times(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
     """Return `sent`; if it is a CertificateSigningRequest, with its conditions' times set."""
     if request.resource.kind != kinds.CERTIFICATE_SIGNING_REQUEST:
         return sent
-    conditions = _dated(sent, old, now)
+    conditions = _timestamped_conditions(sent, old, now)
     return {**sent, "status": {**sent["status"], "conditions": conditions}} if conditions else sent
 
 
-def _dated(sent: Object, old: Object, now: float) -> list[Object]:
+def _timestamped_conditions(sent: Object, old: Object, now: float) -> list[Object]:
     were = {
         (c.get("type"), c.get("status")): c for c in old.get("status", {}).get("conditions", ())
     }

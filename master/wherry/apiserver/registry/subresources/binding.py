@@ -9,7 +9,7 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.rules import fields
 
 
-def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> Object:
+def bind_pod_to_node(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> Object:
     """Return the pod with `spec.nodeName` set to the Binding's target, and PodScheduled true.
 
     Raises:
@@ -31,7 +31,7 @@ def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> O
     stated, actual = meta.get("resourceVersion"), pod["metadata"]["resourceVersion"]
     if stated and stated != actual:
         raise failed_precondition(request, "ResourceVersion", stated, actual)
-    if why := _unbindable(name, pod):
+    if why := _why_unbindable(name, pod):
         raise refusal.conflict(request.resource, name, why, "binding")
     annotations = {**pod["metadata"].get("annotations", {}), **meta.get("annotations", {})}
     metadata = {**pod["metadata"], **({"annotations": annotations} if annotations else {})}
@@ -50,7 +50,7 @@ def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> O
     }
 
 
-def _unbindable(name: str, pod: Object) -> str:
+def _why_unbindable(name: str, pod: Object) -> str:
     """Return why a pod cannot be bound to a node, or "" if it can."""
     spec = pod["spec"]
     if pod["metadata"].get("deletionTimestamp"):

@@ -11,13 +11,13 @@ from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod import MIRROR
-from wherry.kinds.pod.gated import drop_gated
+from wherry.kinds.pod.gated import drop_gated_fields
 from wherry.kinds.rules import fields
 
 _PATH = "spec.ephemeralContainers"
 
 
-def added(request: ApiRequest, sent: Object, old: Object) -> Object:
+def with_ephemeral_containers(request: ApiRequest, sent: Object, old: Object) -> Object:
     """Return the stored pod with the `ephemeralContainers` of `sent`; other fields are ignored.
 
     Raises:
@@ -27,11 +27,13 @@ def added(request: ApiRequest, sent: Object, old: Object) -> Object:
     spec["ephemeralContainers"] = sent.get("spec", {}).get("ephemeralContainers", [])
     if not spec["ephemeralContainers"]:
         del spec["ephemeralContainers"]
-    drop_gated(spec, old["spec"])
-    return prepare.update_containers(request, old, spec, lambda new: _causes(new, old))
+    drop_gated_fields(spec, old["spec"])
+    return prepare.update_containers(
+        request, old, spec, lambda new: _validate_ephemeral_update(new, old)
+    )
 
 
-def _causes(new: Object, old: Object) -> list[Cause]:
+def _validate_ephemeral_update(new: Object, old: Object) -> list[Cause]:
     if MIRROR in old["metadata"].get("annotations", {}):
         return [fields.forbidden("", "static pods do not support ephemeral containers")]
     now = {c["name"]: c for c in new["spec"].get("ephemeralContainers", ()) if "name" in c}

@@ -26,7 +26,7 @@ from wherry.api.kinds import POD_DISRUPTION_BUDGET
 from wherry.api.objects import LabelSelector, View
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
-from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.cache.storage import CacheEntry
 from wherry.kinds.catalogue import BUILT_IN
 
 BUDGETS = BUILT_IN[POD_DISRUPTION_BUDGET]
@@ -41,18 +41,18 @@ _MAX_DISRUPTED = 2000
 """Evictions that the controller has not confirmed yet."""
 
 
-class _BudgetSpec(View, frozen=True, kw_only=True):
+class _PdbSpec(View, frozen=True, kw_only=True):
     selector: LabelSelector | None = None
 
 
-class _Budget(View, frozen=True, kw_only=True):
-    spec: _BudgetSpec = _BudgetSpec()
+class _PodDisruptionBudget(View, frozen=True, kw_only=True):
+    spec: _PdbSpec = _PdbSpec()
 
 
-_decode_budget = msgspec.json.Decoder(_Budget).decode
+_decode_budget = msgspec.json.Decoder(_PodDisruptionBudget).decode
 
 
-def free_of_budgets(pod: Object) -> bool:
+def can_ignore_pdb(pod: Object) -> bool:
     """Tell whether a pod's eviction ignores PodDisruptionBudgets: ended, Pending or terminating."""
     phase = pod.get("status", {}).get("phase", "")
     return bool(pod["metadata"].get("deletionTimestamp")) or phase in (
@@ -62,20 +62,20 @@ def free_of_budgets(pod: Object) -> bool:
     )
 
 
-def covering(budgets: Iterable[Entry], pod: Object) -> Entry | None:
+def find_matching_pdb(budgets: Iterable[CacheEntry], pod: Object) -> CacheEntry | None:
     """Return the PodDisruptionBudget whose selector matches the pod, None if none does.
 
     Raises:
         UnclassifiedError: there are several.
     """
     labels = pod["metadata"].get("labels", {})
-    found = [entry for entry in budgets if _covers(entry, labels)]
+    found = [entry for entry in budgets if _pdb_selects(entry, labels)]
     if len(found) > 1:
         raise UnclassifiedError(_SEVERAL)
     return found[0] if found else None
 
 
-def _covers(entry: Entry, labels: dict[str, str]) -> bool:
+def _pdb_selects(entry: CacheEntry, labels: dict[str, str]) -> bool:
     """Tell whether a PodDisruptionBudget's selector matches `labels`.
 
     As policy/v1 has it, an empty selector matches every pod, and an absent one none.
@@ -84,7 +84,7 @@ def _covers(entry: Entry, labels: dict[str, str]) -> bool:
     return selector is not None and selector.compiled().matches(labels)
 
 
-def spent(budget: Object, pod: Object, *, now: float) -> Object:
+def charge_eviction_to_pdb(budget: Object, pod: Object, *, now: float) -> Object:
     """Return the PodDisruptionBudget with the pod's eviction charged to its status.
 
     Return `budget` itself if the pod is not ready and may be evicted without a charge.
@@ -93,34 +93,34 @@ def spent(budget: Object, pod: Object, *, now: float) -> Object:
         TooManyRequestsError: the budget does not allow the eviction now.
         ForbiddenError: `disruptionsAllowed` is negative, or `disruptedPods` is too large.
     """
-    if not _ready(pod) and _lets_unhealthy_go(budget):
+    if not _is_pod_ready(pod) and _allows_unhealthy_eviction(budget):
         return budget
     meta, status = budget["metadata"], budget.get("status", {})
     name, left = meta["name"], status.get("disruptionsAllowed", 0)
     disrupted = status.get("disruptedPods", {})
     if status.get("observedGeneration", 0) < meta.get("generation", 0):
         text = f"The disruption budget {name} is still being processed by the server."
-        raise _refused(text, retry_after_s=_RETRY_S)
+        raise _eviction_refused_error(text, retry_after_s=_RETRY_S)
     if left < 0:
-        raise _forbidden(name, "pdb disruptions allowed is negative")
+        raise _pdb_forbidden_error(name, "pdb disruptions allowed is negative")
     if len(disrupted) > _MAX_DISRUPTED:
         why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
-        raise _forbidden(name, why)
+        raise _pdb_forbidden_error(name, why)
     if left == 0:
-        raise _refused(_exhausted(name, status))
+        raise _eviction_refused_error(_budget_exhausted_message(name, status))
     new = {
         **status,
         "disruptionsAllowed": left - 1,
         "disruptedPods": {**disrupted, pod["metadata"]["name"]: format_time(now)},
     }
     if left == 1:
-        new["conditions"] = _insufficient(status, now)
+        new["conditions"] = _insufficient_pods_conditions(status, now)
     return {**budget, "status": new}
 
 
-def _exhausted(name: str, status: Object) -> str:
+def _budget_exhausted_message(name: str, status: Object) -> str:
     """Return the message that explains why a PodDisruptionBudget allows no eviction."""
-    told = _disruption_allowed(status)
+    told = _disruption_allowed_condition(status)
     if (told.get("status"), told.get("reason")) == ("False", "SyncFailed"):
         return (
             f"The disruption budget {name} does not allow evicting pods currently because it failed "
@@ -132,13 +132,13 @@ def _exhausted(name: str, status: Object) -> str:
     )
 
 
-def _disruption_allowed(status: Object) -> Object:
+def _disruption_allowed_condition(status: Object) -> Object:
     """Return a PodDisruptionBudget's condition DisruptionAllowed, {} if it has none."""
     conditions: list[Object] = status.get("conditions", [])
     return next((c for c in conditions if c.get("type") == "DisruptionAllowed"), {})
 
 
-def _lets_unhealthy_go(budget: Object) -> bool:
+def _allows_unhealthy_eviction(budget: Object) -> bool:
     if budget.get("spec", {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
         return True
     status = budget.get("status", {})
@@ -147,14 +147,14 @@ def _lets_unhealthy_go(budget: Object) -> bool:
     return 0 < wanted <= healthy
 
 
-def _ready(pod: Object) -> bool:
+def _is_pod_ready(pod: Object) -> bool:
     conditions = pod.get("status", {}).get("conditions", ())
     return any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions)
 
 
-def _insufficient(status: Object, now: float) -> list[Object]:
+def _insufficient_pods_conditions(status: Object, now: float) -> list[Object]:
     """Return a PodDisruptionBudget's conditions with DisruptionAllowed set to False."""
-    before, old = status.get("conditions", []), _disruption_allowed(status)
+    before, old = status.get("conditions", []), _disruption_allowed_condition(status)
     condition = {
         "type": "DisruptionAllowed",
         "status": "False",
@@ -166,16 +166,16 @@ def _insufficient(status: Object, now: float) -> list[Object]:
     return [*(c for c in before if c.get("type") != "DisruptionAllowed"), condition]
 
 
-def _refused(why: str, *, retry_after_s: int = 0) -> StatusError:
+def _eviction_refused_error(why: str, *, retry_after_s: int = 0) -> StatusError:
     causes = [Cause(_CAUSE, why)]
     return TooManyRequestsError(_REFUSAL, causes=causes, retry_after_s=retry_after_s)
 
 
-def _forbidden(name: str, why: str) -> StatusError:
+def _pdb_forbidden_error(name: str, why: str) -> StatusError:
     return refusal.forbidden(BUDGETS, name, why)
 
 
-def evicted(pod: Object, *, now: float) -> Object:
+def with_disruption_target(pod: Object, *, now: float) -> Object:
     """Return the pod with the condition DisruptionTarget."""
     status = pod.get("status", {})
     others = [c for c in status.get("conditions", ()) if c.get("type") != "DisruptionTarget"]

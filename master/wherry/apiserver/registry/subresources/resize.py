@@ -15,13 +15,13 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod import MIRROR
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules import fields
-from wherry.kinds.strategy import keep
+from wherry.kinds.strategy import keep_field
 
 _LISTS = ("initContainers", "containers")
 _MUTABLE = ("cpu", "memory")
 
 
-def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
+def apply_resize(request: ApiRequest, sent: Object, old: Object) -> Object:
     """Return the stored pod with the `resources` and `resizePolicy` of `sent`, and no other change.
 
     Raises:
@@ -29,23 +29,26 @@ def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
     """
     spec: Object = copy_json(old["spec"])
     asked = copy_json(sent.get("spec", {}))
-    order = _order(asked, spec)
-    keep(spec, asked, "resources")
+    order = _validate_container_order(asked, spec)
+    keep_field(spec, asked, "resources")
     if not order:
-        for container, new in _pairs(spec, asked):
-            keep(container, new, "resources")
-            keep(container, new, "resizePolicy")
+        for container, new in _container_pairs(spec, asked):
+            keep_field(container, new, "resources")
+            keep_field(container, new, "resizePolicy")
     return prepare.update_containers(
-        request, old, spec, lambda new: _never(old) or order or _causes(new["spec"], old)
+        request,
+        old,
+        spec,
+        lambda new: _validate_pod_is_resizable(old) or order or _validate_resize(new["spec"], old),
     )
 
 
-def _pairs(left: Object, right: Object) -> Iterator[tuple[Object, Object]]:
+def _container_pairs(left: Object, right: Object) -> Iterator[tuple[Object, Object]]:
     for field in _LISTS:
         yield from zip(left.get(field, ()), right.get(field, ()), strict=True)
 
 
-def _order(new: Object, old: Object) -> list[Cause]:
+def _validate_container_order(new: Object, old: Object) -> list[Cause]:
     """Refuse a resize that adds, removes, renames or reorders containers."""
     wrong = []
     for field in _LISTS:
@@ -63,7 +66,7 @@ def _order(new: Object, old: Object) -> list[Cause]:
     return wrong
 
 
-def _never(pod: Object) -> list[Cause]:
+def _validate_pod_is_resizable(pod: Object) -> list[Cause]:
     if MIRROR in pod["metadata"].get("annotations", {}):
         return [fields.forbidden("", "static pods cannot be resized")]
     if pod["spec"].get("os", {}).get("name") == "windows":
@@ -71,27 +74,27 @@ def _never(pod: Object) -> list[Cause]:
     return []
 
 
-def _causes(new: Object, pod: Object) -> list[Cause]:
+def _validate_resize(new: Object, pod: Object) -> list[Cause]:
     old, wrong = pod["spec"], []
     if qos_class(new) != (qos := qos_class(old)):
         why = "Pod QOS Class may not change as a result of resizing"
         wrong.append(fields.invalid("spec", qos, why))
-    wrong += _pod_level(new, pod)
+    wrong += _validate_pod_level_resources(new, pod)
     for field in _LISTS:
         both = zip(new.get(field, ()), old.get(field, ()), strict=True)
         for index, (container, was) in enumerate(both):
             path = f"spec.{field}[{index}]"
-            wrong += _removed(f"{path}.resources", container, was, "resource")
+            wrong += _validate_no_resource_removed(f"{path}.resources", container, was, "resource")
             if field == "initContainers":
-                wrong += _init_container(path, container, was)
-            elif _fixed(container) != _fixed(was):
+                wrong += _validate_init_container(path, container, was)
+            elif _immutable_container_fields(container) != _immutable_container_fields(was):
                 wrong.append(fields.forbidden("spec", "only cpu and memory resources are mutable"))
     return wrong
 
 
-def _init_container(path: str, container: Object, was: Object) -> list[Cause]:
+def _validate_init_container(path: str, container: Object, was: Object) -> list[Cause]:
     wrong = []
-    if _fixed(container) != _fixed(was):
+    if _immutable_container_fields(container) != _immutable_container_fields(was):
         why = "only cpu and memory resources for init or sidecar containers are mutable"
         wrong.append(fields.forbidden(path, why))
     policies = [each.get("restartPolicy") for each in container.get("resizePolicy", ())]
@@ -103,7 +106,7 @@ def _init_container(path: str, container: Object, was: Object) -> list[Cause]:
     return wrong
 
 
-def _pod_level(new: Object, pod: Object) -> list[Cause]:
+def _validate_pod_level_resources(new: Object, pod: Object) -> list[Cause]:
     old, status = pod["spec"], pod.get("status", {})
     if new.get("resources", {}) == old.get("resources", {}):
         return []
@@ -112,14 +115,17 @@ def _pod_level(new: Object, pod: Object) -> list[Cause]:
     # An agent of an earlier release neither reports pod-level resources nor resizes them.
     if old.get("resources") and status.get("containerStatuses") and "resources" not in status:
         return [fields.forbidden("spec", "Pod running on node without support for resize")]
-    wrong = _removed("spec.resources", new, old, "pod-level resource")
-    if _fixed(new)["resources"] != _fixed(old)["resources"]:
+    wrong = _validate_no_resource_removed("spec.resources", new, old, "pod-level resource")
+    if (
+        _immutable_container_fields(new)["resources"]
+        != _immutable_container_fields(old)["resources"]
+    ):
         why = "only cpu and memory resources are mutable at pod-level"
         wrong.append(fields.forbidden("spec", why))
     return wrong
 
 
-def _removed(path: str, holder: Object, was: Object, what: str) -> list[Cause]:
+def _validate_no_resource_removed(path: str, holder: Object, was: Object, what: str) -> list[Cause]:
     new, old = holder.get("resources", {}), was.get("resources", {})
     return [
         fields.forbidden(f"{path}.{part}", f"{what} {part} cannot be removed")
@@ -128,7 +134,7 @@ def _removed(path: str, holder: Object, was: Object, what: str) -> list[Cause]:
     ]
 
 
-def _fixed(container: Object) -> Object:
+def _immutable_container_fields(container: Object) -> Object:
     """Return the parts of a container that a resize may not change."""
     resources = {
         part: {k: v for k, v in values.items() if k not in _MUTABLE} if part != "claims" else values

@@ -3,7 +3,7 @@
 from wherry.api import Object
 from wherry.api.selectors import format_selector
 from wherry.apiserver import refusal
-from wherry.apiserver.registry.prepare import check_address
+from wherry.apiserver.registry.prepare import check_name_and_namespace
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.custom.version import value_at, with_value
 from wherry.kinds.resource import Resource
@@ -15,22 +15,22 @@ _PATHS = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.r
 paths."""
 
 
-def _paths(resource: Resource) -> dict[str, str]:
+def _scale_field_paths(resource: Resource) -> dict[str, str]:
     return resource.custom.subresources["scale"] if resource.custom else _PATHS
 
 
 def with_replicas(resource: Resource, obj: Object, replicas: int) -> Object:
     """Return `obj` with `spec.replicas`, or a CRD's `specReplicasPath`, set to `replicas`."""
-    return with_value(obj, _paths(resource)["specReplicasPath"], replicas)
+    return with_value(obj, _scale_field_paths(resource)["specReplicasPath"], replicas)
 
 
-def scale_of(resource: Resource, obj: Object) -> Object:
+def build_scale(resource: Resource, obj: Object) -> Object:
     """Return the Scale of a workload or custom resource."""
-    meta, paths = obj["metadata"], _paths(resource)
+    meta, paths = obj["metadata"], _scale_field_paths(resource)
     replicas = value_at(obj, paths["specReplicasPath"])
     scale_status: Object = {"replicas": value_at(obj, paths["statusReplicasPath"]) or 0}
     if resource.custom is None:
-        selector = _selector_text(obj.get("spec", {}).get("selector", {}))
+        selector = _format_selector(obj.get("spec", {}).get("selector", {}))
     else:
         selector = value_at(obj, paths.get("labelSelectorPath", ""))
     if selector:
@@ -44,7 +44,7 @@ def scale_of(resource: Resource, obj: Object) -> Object:
     }
 
 
-def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
+def apply_scale(request: ApiRequest, old: Object, scale: Object) -> Object:
     """Return the workload `old` with the replicas that the schema-checked Scale `scale` asks for.
 
     Raises:
@@ -52,7 +52,7 @@ def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
         ConflictError: the Scale has another resourceVersion than `old`.
         InvalidError: `spec.replicas` is negative.
     """
-    check_address(request, scale)
+    check_name_and_namespace(request, scale)
     meta, spec = scale["metadata"], scale.get("spec", {})
     stated = meta.get("resourceVersion")
     replicas = spec.get("replicas", 0)
@@ -74,7 +74,7 @@ def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
         raise refusal.conflict(request.resource, request.name, why, "scale")
 
 
-def _selector_text(selector: Object) -> str:
+def _format_selector(selector: Object) -> str:
     """Format a workload's selector; that of a ReplicationController is a plain map of labels."""
     plain = "matchLabels" not in selector and "matchExpressions" not in selector
     return format_selector({"matchLabels": selector} if plain else selector, by_key=False)

@@ -21,15 +21,15 @@ from wherry.api.errors import (
 )
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authentication.authenticator import Lookup
+from wherry.apiserver.access.authentication.authenticator import ObjectLookup
 from wherry.apiserver.access.authentication.tokens import (
     EXTENDED_S,
     BoundObject,
     TokenConfig,
     TokenIssuer,
 )
-from wherry.apiserver.access.authorization.node import node_of
-from wherry.apiserver.access.authorization.references import CLAIMS, of_pod, values_at
+from wherry.apiserver.access.authorization.node import node_name_of_user
+from wherry.apiserver.access.authorization.references import CLAIMS, pod_references, values_at_path
 from wherry.apiserver.admission.builtin.service_account import LIFETIME_S
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
@@ -45,14 +45,14 @@ _BINDABLE = {"Pod": kinds.POD, "Secret": kinds.SECRET, "Node": kinds.NODE}
 
 
 @dataclass(frozen=True, slots=True)
-class _Bound:
+class _TokenBinding:
     """The object that a token is bound to; `node` is the node of a pod."""
 
     object: BoundObject | None = None
     node: BoundObject | None = None
 
 
-class TokenRequests:
+class TokenRequestHandler:
     """Issues ServiceAccount tokens for TokenRequests."""
 
     def __init__(self, config: TokenConfig, *, clock: Clock, rng: random.Random) -> None:
@@ -61,7 +61,9 @@ class TokenRequests:
         self._audiences = config.audiences
         self._issuer = TokenIssuer(config) if config.signing_key is not None else None
 
-    async def answer(self, account: Object, request: Object, user: User, lookup: Lookup) -> Object:
+    async def issue_token(
+        self, account: Object, request: Object, user: User, lookup: ObjectLookup
+    ) -> Object:
         """Issue a token for the ServiceAccount `account`; return the TokenRequest with its status.
 
         Raises:
@@ -78,7 +80,9 @@ class TokenRequests:
         for field, what in (("name", "name"), ("namespace", "namespace")):
             if asked.get(field, "") not in ("", meta[field]):
                 why = f"must match the service account {what} if specified"
-                raise _invalid(meta["name"], fields.invalid(f"metadata.{field}", asked[field], why))
+                raise _invalid_request_error(
+                    meta["name"], fields.invalid(f"metadata.{field}", asked[field], why)
+                )
         if asked.get("uid", "") not in ("", meta["uid"]):
             why = (
                 f"the UID in the token request ({asked['uid']}) does not match the UID of the "
@@ -89,10 +93,10 @@ class TokenRequests:
             )
         seconds = spec.get("expirationSeconds", _DEFAULT_S)
         for wrong in check_token_lifetime("spec.expirationSeconds", seconds):
-            raise _invalid("", wrong)
+            raise _invalid_request_error("", wrong)
         audiences = spec.get("audiences") or list(self._audiences)
-        await _check_node(user, meta, spec, lookup)
-        bound = await _bound(spec.get("boundObjectRef"), meta, lookup)
+        await _check_node_may_request(user, meta, spec, lookup)
+        bound = await _resolve_bound_object(spec.get("boundObjectRef"), meta, lookup)
         # Who was given a token without asking may be a program of the time when tokens did not end, and
         # never read it again: it is let in for a year, as long as its pod is there.
         in_pod = bound.object is not None and bound.object.kind == "Pod"
@@ -120,9 +124,11 @@ class TokenRequests:
         }
 
 
-async def _bound(ref: Object | None, meta: Object, lookup: Lookup) -> _Bound:
+async def _resolve_bound_object(
+    ref: Object | None, meta: Object, lookup: ObjectLookup
+) -> _TokenBinding:
     if not ref:
-        return _Bound()
+        return _TokenBinding()
     kind, name, uid = ref.get("kind", ""), ref.get("name", ""), ref.get("uid", "")
     group, _, version = ref.get("apiVersion", "").rpartition("/")
     if group or kind not in _BINDABLE:
@@ -140,18 +146,18 @@ async def _bound(ref: Object | None, meta: Object, lookup: Lookup) -> _Bound:
                 f'cannot bind token for serviceaccount "{meta["name"]}" to pod running with '
                 "different serviceaccount name."
             )
-        node = await _node_of(spec, lookup)
+        node = await _bound_node(spec, lookup)
     actual = found.index.metadata.uid
     if uid and uid != actual:
         raise ConflictError(
-            f'Operation cannot be fulfilled on {kind} "{name}": {_other_uid(uid)}',
+            f'Operation cannot be fulfilled on {kind} "{name}": {_uid_mismatch_message(uid)}',
             name=name,
             kind=kind,
         )
-    return _Bound(BoundObject(kind, name, actual), node)
+    return _TokenBinding(BoundObject(kind, name, actual), node)
 
 
-async def _node_of(spec: Object, lookup: Lookup) -> BoundObject | None:
+async def _bound_node(spec: Object, lookup: ObjectLookup) -> BoundObject | None:
     """Return the node of a pod's `spec` for the token's claims; None if the pod has no node.
 
     The uid is "" if the Node object does not exist.
@@ -163,14 +169,16 @@ async def _node_of(spec: Object, lookup: Lookup) -> BoundObject | None:
     return BoundObject("Node", name, "" if node is None else node.index.metadata.uid)
 
 
-async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) -> None:
+async def _check_node_may_request(
+    user: User, meta: Object, spec: Object, lookup: ObjectLookup
+) -> None:
     """Let an agent have only the tokens that the pods on its node mount.
 
     Raises:
         ForbiddenError: the node asks for any other token.
         NotFoundError: there is no such pod.
     """
-    if not node_of(user):
+    if not node_name_of_user(user):
         return
     ref = spec.get("boundObjectRef") or {}
     if (ref.get("apiVersion"), ref.get("kind")) != ("v1", "Pod") or not ref.get("name"):
@@ -182,7 +190,7 @@ async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) ->
         if pod is None:
             raise refusal.not_found(_POD, ref["name"])
         if pod.index.metadata.uid != ref["uid"]:
-            why = _other_uid(ref["uid"])
+            why = _uid_mismatch_message(ref["uid"])
         else:
             audiences = spec.get("audiences") or [""]
             why = await _why_not_mounted(user, orjson.loads(pod.object), audiences, lookup)
@@ -190,28 +198,36 @@ async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) ->
         raise refusal.forbidden(_ACCOUNT, meta["name"], why)
 
 
-async def _csi_audiences(pod: Object, lookup: Lookup) -> list[str]:
+async def _csi_audiences(pod: Object, lookup: ObjectLookup) -> list[str]:
     """Return the audiences that the CSI drivers of a pod's volumes ask for."""
 
-    async def read(kind: kinds.Kind, names: list[str], path: str, namespace: str = "") -> list[Any]:
+    async def read_field_values(
+        kind: kinds.Kind, names: list[str], path: str, namespace: str = ""
+    ) -> list[Any]:
         found = [await lookup.find(BUILT_IN[kind], namespace, name) for name in names]
-        return [v for each in found if each for v in values_at(orjson.loads(each.object), path)]
+        return [
+            v for each in found if each for v in values_at_path(orjson.loads(each.object), path)
+        ]
 
-    claims = [name for resource, _, name in of_pod(pod) if resource == CLAIMS]
+    claims = [name for resource, _, name in pod_references(pod) if resource == CLAIMS]
     home = pod["metadata"]["namespace"]
-    volumes = await read(kinds.PERSISTENT_VOLUME_CLAIM, claims, "spec.volumeName", home)
-    drivers = await read(kinds.PERSISTENT_VOLUME, volumes, "spec.csi.driver")
-    drivers += values_at(pod, "spec.volumes.csi.driver")
-    requests = await read(kinds.CSI_DRIVER, drivers, "spec.tokenRequests")
+    volumes = await read_field_values(
+        kinds.PERSISTENT_VOLUME_CLAIM, claims, "spec.volumeName", home
+    )
+    drivers = await read_field_values(kinds.PERSISTENT_VOLUME, volumes, "spec.csi.driver")
+    drivers += values_at_path(pod, "spec.volumes.csi.driver")
+    requests = await read_field_values(kinds.CSI_DRIVER, drivers, "spec.tokenRequests")
     return [request.get("audience", "") for request in requests]
 
 
-async def _why_not_mounted(user: User, pod: Object, audiences: list[str], lookup: Lookup) -> str:
-    if pod["spec"].get("nodeName") != node_of(user):
+async def _why_not_mounted(
+    user: User, pod: Object, audiences: list[str], lookup: ObjectLookup
+) -> str:
+    if pod["spec"].get("nodeName") != node_name_of_user(user):
         return "node requested token bound to a pod scheduled on a different node"
     if len(audiences) > 1:
         return "node may only request 0 or 1 audiences"
-    mounted = values_at(pod, "spec.volumes.projected.sources.serviceAccountToken")
+    mounted = values_at_path(pod, "spec.volumes.projected.sources.serviceAccountToken")
     if any(token.get("audience", "") == audiences[0] for token in mounted):
         return ""
     if audiences[0] in await _csi_audiences(pod, lookup):
@@ -222,12 +238,12 @@ async def _why_not_mounted(user: User, pod: Object, audiences: list[str], lookup
     )
 
 
-def _other_uid(uid: str) -> str:
+def _uid_mismatch_message(uid: str) -> str:
     return (
         f"the UID in the bound object reference ({uid}) does not match the UID in record. The object "
         "might have been deleted and then recreated"
     )
 
 
-def _invalid(name: str, cause: Cause) -> InvalidError:
+def _invalid_request_error(name: str, cause: Cause) -> InvalidError:
     return refusal.invalid_kind("TokenRequest", "authentication.k8s.io", name, [cause])

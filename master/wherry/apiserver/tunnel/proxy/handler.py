@@ -21,11 +21,11 @@ from wherry.api.errors import (
     TooManyRequestsError,
     UnavailableError,
 )
-from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent import (
     Dialer,
 )
-from wherry.apiserver.tunnel.proxy.html import Page, is_page
+from wherry.apiserver.tunnel.proxy.html import HtmlUrlRewriter, is_rewritable_html
 from wherry.apiserver.tunnel.proxy.rewrite import (
     backend_path,
     body_length,
@@ -36,14 +36,14 @@ from wherry.apiserver.tunnel.proxy.rewrite import (
     split_path,
 )
 from wherry.apiserver.tunnel.proxy.target import (
-    parse_name,
-    unreachable,
+    parse_proxy_target,
+    unreachable_error,
 )
-from wherry.apiserver.tunnel.routes import Routes, Way
-from wherry.apiserver.tunnel.streams import relay
-from wherry.apiserver.verbs import ApiRequest, Attributes, Verbs
-from wherry.http.client import Answer, exchange
-from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
+from wherry.apiserver.tunnel.routes import NetworkRoute, RouteResolver
+from wherry.apiserver.tunnel.streams import relay_streams
+from wherry.apiserver.verbs import ApiRequest, RequestAttributes, Verbs
+from wherry.http.client import ClientResponse, send_request
+from wherry.http.message import Reply, Request, Response, StreamingResponse, Tunnel, Upgrade
 from wherry.pki.server_trust import insecure_context
 
 _MAX_HELD = 64 << 20
@@ -51,7 +51,7 @@ _NO_BODY = (204, 304)
 _ENCODING = "content-encoding"
 
 
-class Proxies:
+class ProxyHandler:
     """Serves the `proxy` subresource of pods, Services and nodes.
 
     Args:
@@ -63,9 +63,14 @@ class Proxies:
     """
 
     def __init__(
-        self, verbs: Verbs, dialer: Dialer, direct: Dialer, metrics: Metrics, rng: Random | None
+        self,
+        verbs: Verbs,
+        dialer: Dialer,
+        direct: Dialer,
+        metrics: RequestMetrics,
+        rng: Random | None,
     ) -> None:
-        self._routes = Routes(verbs, dialer, direct, rng)
+        self._routes = RouteResolver(verbs, dialer, direct, rng)
         self._metrics = metrics
         self._held = 0
 
@@ -77,8 +82,8 @@ class Proxies:
         """
         path, _, query = http.target.partition("?")
         prefix, rest = split_path(path, namespaced=request.resource.kind.namespaced)
-        asked = parse_name(request.name, request.resource.singular)
-        way = await self._routes.to(request, asked)
+        asked = parse_proxy_target(request.name, request.resource.singular)
+        way = await self._routes.route_for_request(request, asked)
         if not rest and http.method in ("GET", "HEAD") and not http.upgrade:
             where = f"{prefix}/?{query}" if query else f"{prefix}/"
             return Response(301, content_type="", headers=[("Location", where)])
@@ -87,13 +92,13 @@ class Proxies:
         if way.agent is not None and not way.pod:
             headers.append((NODE_HEADER, way.agent.node))
         target = f"{path}?{query}" if query else path
-        with self._hold(len(http.body)):
-            answer = await self._ask(way, http.method, target, headers, http.body)
+        with self._reserve_buffer(len(http.body)):
+            answer = await self._send_to_backend(way, http.method, target, headers, http.body)
         hosts = (f"{way.host}:{way.port}", way.host, http.headers.get("host", ""))
-        return await self.reply(answer, request.attributes, http, prefix, hosts)
+        return await self.build_reply(answer, request.attributes, http, prefix, hosts)
 
     @contextmanager
-    def _hold(self, size: int) -> Iterator[None]:
+    def _reserve_buffer(self, size: int) -> Iterator[None]:
         """Reserve `size` bytes for a buffered request body; raise 429 above 64 MiB in total."""
         if size and self._held + size > _MAX_HELD:
             raise TooManyRequestsError("too many requests, please try again later", retry_after_s=1)
@@ -103,35 +108,42 @@ class Proxies:
         finally:
             self._held -= size
 
-    async def _ask(
-        self, way: Way, method: str, target: str, headers: Sequence[tuple[str, str]], body: bytes
-    ) -> Answer:
+    async def _send_to_backend(
+        self,
+        way: NetworkRoute,
+        method: str,
+        target: str,
+        headers: Sequence[tuple[str, str]],
+        body: bytes,
+    ) -> ClientResponse:
         try:
-            connection = await self._routes.open(way, _trusting(), way.host)
-            return await exchange(connection, method, target, headers, body)
+            connection = await self._routes.open(way, _unverified_tls_context(), way.host)
+            return await send_request(connection, method, target, headers, body)
         except UnavailableError as error:
-            raise unreachable(str(error)) from error
+            raise unreachable_error(str(error)) from error
 
-    def _upgraded(self, answer: Answer, asked: Attributes, *, asked_for: bool) -> Reply:
+    def _upgrade_reply(
+        self, answer: ClientResponse, asked: RequestAttributes, *, asked_for: bool
+    ) -> Reply:
         if not asked_for:
             answer.connection.writer.transport.abort()
             raise BadGatewayError("the backend switched protocols without an upgrade request")
 
         async def run(tunnel: Tunnel) -> None:
-            self._metrics.opened("rest", asked)
+            self._metrics.long_running_started("rest", asked)
             try:
                 await tunnel.write(answer.head)
-                await relay(tunnel, answer.connection)
+                await relay_streams(tunnel, answer.connection)
             finally:
                 answer.connection.writer.close()
-                self._metrics.closed("rest", asked)
+                self._metrics.long_running_ended("rest", asked)
 
         return Upgrade(run)
 
-    async def reply(
+    async def build_reply(
         self,
-        answer: Answer,
-        asked: Attributes,
+        answer: ClientResponse,
+        asked: RequestAttributes,
         http: Request,
         prefix: str = "",
         hosts: tuple[str, ...] = (),
@@ -142,7 +154,7 @@ class Proxies:
         `rewrite_url`).
         """
         if answer.status == 101:
-            return self._upgraded(answer, asked, asked_for=http.upgrade)
+            return self._upgrade_reply(answer, asked, asked_for=http.upgrade)
         try:
             headers = [
                 (name, rewrite_url(value, prefix, hosts) if name.lower() == "location" else value)
@@ -155,44 +167,54 @@ class Proxies:
             answer.connection.writer.close()
             if answer.status in _NO_BODY:
                 return Response(answer.status, content_type="", headers=headers)
-            length = None if is_page(answer.status, headers) else body_length(answer.headers)
-            return Stream(
-                _nothing(), answer.status, content_type="", headers=headers, length=length
+            length = (
+                None if is_rewritable_html(answer.status, headers) else body_length(answer.headers)
+            )
+            return StreamingResponse(
+                _empty_body(), answer.status, content_type="", headers=headers, length=length
             )
         page, length = None, body_length(answer.headers)
-        if prefix and is_page(answer.status, headers):
+        if prefix and is_rewritable_html(answer.status, headers):
             gzipped = any(name.lower() == _ENCODING for name, _ in headers)
-            page = Page(partial(rewrite_link, prefix=prefix, hosts=hosts), gzipped=gzipped)
+            page = HtmlUrlRewriter(
+                partial(rewrite_link, prefix=prefix, hosts=hosts), gzipped=gzipped
+            )
             headers = [(name, value) for name, value in headers if name.lower() != _ENCODING]
             length = None
-        pieces = self._pieces(answer, asked, len(http.body), page)
+        pieces = self._stream_body(answer, asked, len(http.body), page)
         await anext(pieces)  # it has begun, so that its end comes, whatever becomes of the client
-        return Stream(pieces, answer.status, content_type="", headers=headers, length=length)
+        return StreamingResponse(
+            pieces, answer.status, content_type="", headers=headers, length=length
+        )
 
-    async def _pieces(
-        self, answer: Answer, asked: Attributes, held: int, page: Page | None
+    async def _stream_body(
+        self,
+        answer: ClientResponse,
+        asked: RequestAttributes,
+        held: int,
+        page: HtmlUrlRewriter | None,
     ) -> AsyncGenerator[bytes, None]:
-        self._metrics.opened("rest", asked)
+        self._metrics.long_running_started("rest", asked)
         body = answer.body()
         try:
-            with self._hold(held):  # the end of it may not have been sent yet
+            with self._reserve_buffer(held):  # the end of it may not have been sent yet
                 yield b""
                 async for piece in body:
                     for passed in (piece,) if page is None else page.feed(piece):
                         yield passed
                 if page is not None:
-                    yield page.end()
+                    yield page.flush_remainder()
         finally:
             await body.aclose()
             answer.connection.writer.close()
-            self._metrics.closed("rest", asked)
+            self._metrics.long_running_ended("rest", asked)
 
 
-async def _nothing() -> AsyncGenerator[bytes, None]:
+async def _empty_body() -> AsyncGenerator[bytes, None]:
     yield b""
 
 
 @cache
-def _trusting() -> ssl.SSLContext:
+def _unverified_tls_context() -> ssl.SSLContext:
     """Return a TLS context that verifies no certificate, as Kubernetes' proxy does."""
     return insecure_context()

@@ -63,7 +63,7 @@ _INFLATED = 256 * 1024
 _ENCODINGS = ("", "identity", "gzip")
 
 
-def is_page(status: int, headers: Sequence[tuple[str, str]]) -> bool:
+def is_rewritable_html(status: int, headers: Sequence[tuple[str, str]]) -> bool:
     """Tell whether a proxied response is a complete HTML page, plain or gzipped, to rewrite."""
     given = {name.lower(): value.lower() for name, value in headers}
     media = given.get("content-type", "").partition(";")[0].strip()
@@ -75,7 +75,7 @@ def is_page(status: int, headers: Sequence[tuple[str, str]]) -> bool:
     )
 
 
-class Page:
+class HtmlUrlRewriter:
     """Rewrites the URLs of one HTML page as its body streams through; the output is not gzipped."""
 
     def __init__(self, rewrite: Callable[[str], str], *, gzipped: bool = False) -> None:
@@ -94,24 +94,24 @@ class Page:
             BadGatewayError: the body is declared as gzip, and cannot be decompressed.
         """
         if self._inflate is None:
-            yield self._passed(data)
+            yield self._rewrite_chunk(data)
             return
         try:
             while data:
-                yield self._passed(self._inflate.decompress(data, _INFLATED))
+                yield self._rewrite_chunk(self._inflate.decompress(data, _INFLATED))
                 data = self._inflate.unconsumed_tail
         except zlib.error as error:
             raise BadGatewayError(f"the answer cannot be read: {error}") from error
 
-    def end(self) -> bytes:
+    def flush_remainder(self) -> bytes:
         """Return the rest of the page, which was held back as a possible start of a tag."""
-        return self._passed(b"", final=True)
+        return self._rewrite_chunk(b"", final=True)
 
-    def _passed(self, data: bytes, *, final: bool = False) -> bytes:
+    def _rewrite_chunk(self, data: bytes, *, final: bool = False) -> bytes:
         text, at = self._held + data, 0
         out: list[bytes] = []
 
-        def pass_on(to: int) -> None:
+        def copy_until(to: int) -> None:
             nonlocal at
             out.append(text[at:to])
             at = to
@@ -120,35 +120,39 @@ class Page:
             if self._until is not None:
                 end = self._until.search(text, at)
                 if end is None:
-                    pass_on(len(text) if final else max(at, len(text) - _LONGEST_END + 1))
+                    copy_until(len(text) if final else max(at, len(text) - _LONGEST_END + 1))
                     break
-                pass_on(end.start())
+                copy_until(end.start())
                 self._until = None
             begun = _BEGUN.search(text, at)
-            pass_on(begun.start() if begun else len(text))
+            copy_until(begun.start() if begun else len(text))
             if begun is None or (len(text) - at < len(_COMMENT) and not final):
                 break
             tag = _TAG.match(text, at, at + _MAX_TAG)
             if text.startswith(_COMMENT, at):
                 self._until = _END_OF_COMMENT
             elif tag is not None:
-                out.append(self._tag(tag))
+                out.append(self._rewrite_tag(tag))
                 at = tag.end()
                 self._until = _END_OF.get(tag[1].lower())
             elif _OTHER.match(text, at):
-                pass_on(at + 1)
+                copy_until(at + 1)
             elif final or len(text) - at >= _MAX_TAG:
-                pass_on(min(at + _MAX_TAG, len(text)))
+                copy_until(min(at + _MAX_TAG, len(text)))
             else:
                 break
         self._held = text[at:]
         return b"".join(out)
 
-    def _tag(self, tag: re.Match[bytes]) -> bytes:
+    def _rewrite_tag(self, tag: re.Match[bytes]) -> bytes:
         names = _URLS.get(tag[1].lower())
-        return tag[0] if names is None else _ATTRIBUTE.sub(partial(self._value, names), tag[0])
+        return (
+            tag[0]
+            if names is None
+            else _ATTRIBUTE.sub(partial(self._rewrite_attribute, names), tag[0])
+        )
 
-    def _value(self, names: Sequence[bytes], found: re.Match[bytes]) -> bytes:
+    def _rewrite_attribute(self, names: Sequence[bytes], found: re.Match[bytes]) -> bytes:
         if found[1].lower() not in names:
             return found[0]
         value = found[3]

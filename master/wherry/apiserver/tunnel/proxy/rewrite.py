@@ -102,7 +102,7 @@ def request_headers(
         upgrade: The protocol to switch to, "" for none.
     """
     given = dict(reversed(lines))
-    dropped = _HOP_BY_HOP | _OURS | {*_FORWARDED} | _named(lines)
+    dropped = _HOP_BY_HOP | _OURS | {*_FORWARDED} | _connection_header_names(lines)
     host = given.get("host", "")
     headers = [("Host", host)]
     headers += [
@@ -131,7 +131,7 @@ def _without_token(protocols: str) -> str:
     return ", ".join(word for word in words if word and not word.startswith(PROTOCOL_TOKEN))
 
 
-def _named(lines: Iterable[tuple[str, str]]) -> set[str]:
+def _connection_header_names(lines: Iterable[tuple[str, str]]) -> set[str]:
     """Return the lower-case header names that the Connection header marks as hop-by-hop."""
     return {
         word.strip().lower()
@@ -143,7 +143,7 @@ def _named(lines: Iterable[tuple[str, str]]) -> set[str]:
 
 def response_headers(lines: Lines) -> list[tuple[str, str]]:
     """Return a backend's response headers without hop-by-hop, CORS, Date and Content-Length."""
-    dropped = _HOP_BY_HOP | _ANSWERED_ANEW | _named(lines)
+    dropped = _HOP_BY_HOP | _ANSWERED_ANEW | _connection_header_names(lines)
     return [(name, value) for name, value in lines if name.lower() not in dropped]
 
 

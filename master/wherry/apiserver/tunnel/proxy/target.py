@@ -26,7 +26,7 @@ _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
 _MAX_PORT = 65535
 
 
-class Asked(msgspec.Struct, frozen=True):
+class ProxyTarget(msgspec.Struct, frozen=True):
     """A proxy target from a URL, `[SCHEME:]NAME[:PORT]`; `port` is a number, a name or ""."""
 
     name: str
@@ -34,7 +34,7 @@ class Asked(msgspec.Struct, frozen=True):
     scheme: str = ""
 
     @property
-    def secure(self) -> bool:
+    def uses_https(self) -> bool:
         """Whether the target is reached by HTTPS."""
         return self.scheme == "https"
 
@@ -82,10 +82,10 @@ class ProxyPod(View, frozen=True):
     @property
     def addresses(self) -> tuple[str, ...]:
         """Return the pod's IPs: `status.podIP` first, then the rest of `status.podIPs`."""
-        return tuple(dict.fromkeys(a for a in (self.status.pod_ip, *self._others) if a))
+        return tuple(dict.fromkeys(a for a in (self.status.pod_ip, *self._pod_ips) if a))
 
     @property
-    def _others(self) -> tuple[str, ...]:
+    def _pod_ips(self) -> tuple[str, ...]:
         return tuple(one.ip for one in self.status.pod_ips)
 
 
@@ -116,7 +116,7 @@ class ProxyEndpoints(View, frozen=True):
     subsets: tuple[EndpointsSubset, ...] = ()
 
 
-class Candidate(msgspec.Struct, frozen=True):
+class ReadyEndpoint(msgspec.Struct, frozen=True):
     """A ready endpoint of a Service for a proxied request; `pod` is "" if it is not a pod."""
 
     address: str
@@ -129,7 +129,7 @@ decode_slice = Decoder(EndpointSlice)
 decode_endpoints = Decoder(ProxyEndpoints)
 
 
-def parse_name(text: str, singular: str) -> Asked:
+def parse_proxy_target(text: str, singular: str) -> ProxyTarget:
     """Parse `[SCHEME:]NAME[:PORT]` from a proxy URL; `singular` names the resource in errors.
 
     Raises:
@@ -138,19 +138,19 @@ def parse_name(text: str, singular: str) -> Asked:
     parts = text.split(":")
     match parts:
         case [name]:
-            asked = Asked(name)
+            asked = ProxyTarget(name)
         case [name, port]:
-            asked = Asked(name, port)
+            asked = ProxyTarget(name, port)
         case [scheme, name, port]:
-            asked = Asked(name, port, scheme)
+            asked = ProxyTarget(name, port, scheme)
         case _:
-            asked = Asked("")
+            asked = ProxyTarget("")
     if not asked.name or asked.scheme not in _SCHEMES:
         raise BadRequestError(f'invalid {singular} request "{text}"')
     return asked
 
 
-def pod_port(pod: ProxyPod, asked: Asked) -> int:
+def pod_port(pod: ProxyPod, asked: ProxyTarget) -> int:
     """Return the pod port to proxy to: the requested one, else the first, else 80 or 443.
 
     Raises:
@@ -158,34 +158,34 @@ def pod_port(pod: ProxyPod, asked: Asked) -> int:
     """
     ports = [port for container in pod.spec.containers for port in container.ports]
     if not asked.port:
-        return ports[0].container_port if ports else _usual(asked)
+        return ports[0].container_port if ports else _default_port(asked)
     if asked.port.isdecimal():
-        return port_number(asked.port)
+        return parse_port_number(asked.port)
     for port in ports:
         if port.name == asked.port:
             return port.container_port
-    raise unreachable(f"dial tcp: lookup tcp/{asked.port}: unknown port")
+    raise unreachable_error(f"dial tcp: lookup tcp/{asked.port}: unknown port")
 
 
-def port_number(text: str) -> int:
+def parse_port_number(text: str) -> int:
     """Parse a port number; raise `ServiceUnavailableError` unless it is from 1 to 65535."""
     if not text.isascii() or not text.isdecimal():
-        raise unreachable(f"dial tcp: lookup tcp/{text}: unknown port")
+        raise unreachable_error(f"dial tcp: lookup tcp/{text}: unknown port")
     if len(text) > len(str(_MAX_PORT)) or not 0 < int(text) <= _MAX_PORT:
-        raise unreachable(f"dial tcp: address {text}: invalid port")
+        raise unreachable_error(f"dial tcp: address {text}: invalid port")
     return int(text)
 
 
-def unreachable(why: str) -> ServiceUnavailableError:
+def unreachable_error(why: str) -> ServiceUnavailableError:
     """Return the 503 for a proxy target that cannot be reached."""
     return ServiceUnavailableError(f"error trying to reach service: {why}")
 
 
-def _usual(asked: Asked) -> int:
-    return 443 if asked.secure else 80
+def _default_port(asked: ProxyTarget) -> int:
+    return 443 if asked.uses_https else 80
 
 
-def service_port(ports: Sequence[ServicePort], asked: Asked) -> str:
+def service_port_name(ports: Sequence[ServicePort], asked: ProxyTarget) -> str:
     """Return the name of the Service port that `asked` selects; "" for an unnamed port.
 
     If `asked` has no port, that is the unnamed port, or else the first port.
@@ -209,40 +209,42 @@ def service_port(ports: Sequence[ServicePort], asked: Asked) -> str:
     return names[0] if names else ""
 
 
-def no_endpoints(name: str) -> ServiceUnavailableError:
+def no_endpoints_error(name: str) -> ServiceUnavailableError:
     """Return the error for a Service without endpoints."""
     return ServiceUnavailableError(f'no endpoints available for service "{name}"')
 
 
-def of_slices(
+def ready_from_slices(
     slices: Iterable[EndpointSlice], port: str, namespace: str, *, pods_only: bool = True
-) -> list[Candidate]:
+) -> list[ReadyEndpoint]:
     """Return the ready endpoints of the EndpointSlices that have a port named `port`.
 
     With `pods_only`, only endpoints that are pods in `namespace` are returned.
     """
     return [
-        Candidate(endpoint.addresses[0], number, pod)
+        ReadyEndpoint(endpoint.addresses[0], number, pod)
         for one in slices
         for number in [p.port for p in one.ports if (p.name or "") == port and p.port][:1]
         for endpoint in one.endpoints
         if endpoint.addresses and endpoint.conditions.ready is not False
-        if (pod := _pod(endpoint.target_ref, namespace)) or not pods_only
+        if (pod := _endpoint_pod_name(endpoint.target_ref, namespace)) or not pods_only
     ]
 
 
-def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[Candidate]:
+def ready_from_endpoints(
+    endpoints: ProxyEndpoints, port: str, namespace: str
+) -> list[ReadyEndpoint]:
     """Return the ready pod addresses of an Endpoints object, for the port named `port`."""
     return [
-        Candidate(address.ip, number, pod)
+        ReadyEndpoint(address.ip, number, pod)
         for subset in endpoints.subsets
         for number in [p.port for p in subset.ports if p.name == port and p.port][:1]
         for address in subset.addresses
-        if (pod := _pod(address.target_ref, namespace))
+        if (pod := _endpoint_pod_name(address.target_ref, namespace))
     ]
 
 
-def _pod(ref: ObjectReference | None, namespace: str) -> str:
+def _endpoint_pod_name(ref: ObjectReference | None, namespace: str) -> str:
     """Return the name of an endpoint's pod; "" if it is no pod in this namespace.
 
     A user who can write endpoints must not gain the API server's network access through them.

@@ -24,8 +24,8 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import patch, patch_status, remove_finalizer
 from wherry.controllers.volume.provisioning.backend import BackendError, WrongNodeError
-from wherry.controllers.volume.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
-from wherry.controllers.volume.provisioning.lifecycle import lifecycle
+from wherry.controllers.volume.provisioning.csi import BY_VOLUME, CSIBackend, attachment_volume_keys
+from wherry.controllers.volume.provisioning.lifecycle import build_lifecycle_controllers
 
 NAME: Final = "csi-controller"
 RETRY_S: Final = 5.0
@@ -36,10 +36,14 @@ _MAX_MESSAGE: Final = 1024
 def csi_controllers(name: str, endpoint: str) -> tuple[Controller, ...]:
     """Return the provision, delete, resize and attach controllers of the CSI driver `name`."""
     driver = CSIBackend(name, endpoint)
-    return *lifecycle(NAME, driver), Attacher(driver), VolumeReleaser(name)
+    return (
+        *build_lifecycle_controllers(NAME, driver),
+        Attacher(driver),
+        AttacherFinalizerRemover(name),
+    )
 
 
-def _finalizer(driver: str) -> str:
+def _attacher_finalizer(driver: str) -> str:
     return f"external-attacher/{re.sub('[^a-zA-Z0-9-]', '-', driver)}"
 
 
@@ -52,7 +56,7 @@ class Attacher:
     def __init__(self, driver: CSIBackend) -> None:
         self.name = f"{NAME}-attacher"
         self._driver = driver
-        self._finalizer = _finalizer(driver.name)
+        self._finalizer = _attacher_finalizer(driver.name)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Attach the volume of the VolumeAttachment `key`, or detach it if that is terminating."""
@@ -76,7 +80,7 @@ class Attacher:
     async def _attach(self, attachment: VolumeAttachment, env: Environment) -> list[Action]:
         if attachment.status.attached:
             return []
-        meta, volume = attachment.metadata, _volume(attachment, env)
+        meta, volume = attachment.metadata, _attachment_volume(attachment, env)
         node_id = self._node_id(attachment, env)
         if self._finalizer in meta.finalizers:
             context = await self._driver.attach(volume, node_id, env)
@@ -97,7 +101,9 @@ class Attacher:
     async def _detach(self, attachment: VolumeAttachment, env: Environment) -> list[Action]:
         if self._finalizer not in attachment.metadata.finalizers:
             return []
-        await self._driver.detach(_volume(attachment, env), self._node_id(attachment, env), env)
+        await self._driver.detach(
+            _attachment_volume(attachment, env), self._node_id(attachment, env), env
+        )
         return [remove_finalizer(ATTACHMENT, attachment.metadata, self._finalizer)]
 
     def _node_id(self, attachment: VolumeAttachment, env: Environment) -> str:
@@ -110,7 +116,7 @@ class Attacher:
         return str(entry.node_id)
 
 
-def _volume(attachment: VolumeAttachment, env: Environment) -> PersistentVolume:
+def _attachment_volume(attachment: VolumeAttachment, env: Environment) -> PersistentVolume:
     name = attachment.spec.source.persistent_volume_name
     volume: PersistentVolume | None = env.caches[VOLUME].get(name)
     if volume is None:
@@ -118,15 +124,15 @@ def _volume(attachment: VolumeAttachment, env: Environment) -> PersistentVolume:
     return volume
 
 
-class VolumeReleaser:
+class AttacherFinalizerRemover:
     """Takes the attacher's finalizer off a deleted volume that is attached nowhere."""
 
     indices = (BY_VOLUME,)
-    sources = (Source(VOLUME, own_key), Source(ATTACHMENT, attached_volume))
+    sources = (Source(VOLUME, own_key), Source(ATTACHMENT, attachment_volume_keys))
 
     def __init__(self, driver: str) -> None:
         self.name = f"{NAME}-releaser"
-        self._finalizer = _finalizer(driver)
+        self._finalizer = _attacher_finalizer(driver)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Remove the attacher's finalizer from the terminating volume `key` once it is detached."""

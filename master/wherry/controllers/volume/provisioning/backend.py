@@ -20,7 +20,7 @@ class WrongNodeError(BackendError):
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class ProvisionRequest:
     """A volume to create; `node` is the one that the scheduler has selected, if any."""
 
     name: str
@@ -30,7 +30,7 @@ class Order:
 
 
 @dataclass(frozen=True, slots=True)
-class Created:
+class ProvisionedVolume:
     """A newly created volume: its PersistentVolume source, size, topologies and annotations."""
 
     source: Json
@@ -39,7 +39,7 @@ class Created:
     annotations: Mapping[str, str]
 
 
-class Backend(Protocol):
+class StorageBackend(Protocol):
     """A system that stores volumes. Its calls are idempotent, and raise `BackendError`."""
 
     @property
@@ -57,11 +57,11 @@ class Backend(Protocol):
         """The cache indexes that the backend needs."""
         ...
 
-    def serves(self, provisioner: str, caches: Caches) -> bool:
+    def handles_provisioner(self, provisioner: str, caches: Caches) -> bool:
         """Tell whether the backend creates the volumes of classes with this `provisioner`."""
         ...
 
-    async def create(self, order: Order, env: Environment) -> Created:
+    async def create(self, order: ProvisionRequest, env: Environment) -> ProvisionedVolume:
         """Create the storage for `order`, and return the data for its PersistentVolume."""
         ...
 

@@ -11,12 +11,12 @@ from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
 from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
 from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
 from wherry.client.plugin import PluginError, connect
-from wherry.control.framework import NOTHING, Caches, Environment, Index, Result, Source, nobody
+from wherry.control.framework import NOTHING, Caches, Environment, Index, Result, Source, no_keys
 from wherry.controllers.volume.provisioning import csi_parameters as parameters
 from wherry.controllers.volume.provisioning.backend import (
     BackendError,
-    Created,
-    Order,
+    ProvisionedVolume,
+    ProvisionRequest,
     WrongNodeError,
 )
 from wherry.wire.csi import csi_pb2 as pb
@@ -30,22 +30,22 @@ BY_VOLUME: Final = Index(
 )
 
 
-def attached_volume(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def attachment_volume_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the name of the PersistentVolume that a changed VolumeAttachment refers to."""
     return BY_VOLUME.keys_of(new or old)
 
 
 @dataclass(frozen=True, slots=True)
-class _Connection:
+class _DriverConnection:
     stub: "rpc.ControllerAsyncStub"
     can: Collection[int]
     has_topology: bool
 
-    def capability(self, volume: PersistentVolume) -> pb.VolumeCapability:
+    def volume_capability(self, volume: PersistentVolume) -> pb.VolumeCapability:
         return capability(
             volume.spec.access_modes,
             block=volume.spec.volume_mode == "Block",
-            fs_type=_source(volume).fs_type,
+            fs_type=_csi_source(volume).fs_type,
             mount_options=volume.spec.mount_options,
             counts_writers=_Can.SINGLE_NODE_MULTI_WRITER in self.can,
         )
@@ -56,21 +56,21 @@ class CSIBackend:
 
     indices = (BY_VOLUME,)
     sources = (
-        Source(VOLUME_ATTACHMENT, attached_volume),
-        Source(NODE, nobody),
-        Source(CSI_NODE, nobody),
+        Source(VOLUME_ATTACHMENT, attachment_volume_keys),
+        Source(NODE, no_keys),
+        Source(CSI_NODE, no_keys),
     )
 
     def __init__(self, name: str, endpoint: str) -> None:
         self.name = name
         self._endpoint = endpoint
 
-    def serves(self, provisioner: str, caches: Caches) -> bool:  # noqa: ARG002
+    def handles_provisioner(self, provisioner: str, caches: Caches) -> bool:  # noqa: ARG002
         """Tell whether a StorageClass's `provisioner` is this CSI driver's name."""
         return provisioner == self.name
 
     @asynccontextmanager
-    async def _connect(self) -> AsyncIterator[_Connection]:
+    async def _connect(self) -> AsyncIterator[_DriverConnection]:
         """Connect and ask for the driver's capabilities each time: it may have been replaced."""
         try:
             async with connect(self._endpoint) as channel:
@@ -82,27 +82,29 @@ class CSIBackend:
                 own = await stub.ControllerGetCapabilities(pb.Empty(), timeout=CALL_TIMEOUT_S)
                 services = {each.service.type for each in plugin.capabilities}
                 topology = pb.PluginCapability.Service.VOLUME_ACCESSIBILITY_CONSTRAINTS in services
-                yield _Connection(stub, {each.rpc.type for each in own.capabilities}, topology)
+                yield _DriverConnection(
+                    stub, {each.rpc.type for each in own.capabilities}, topology
+                )
         except PluginError as error:
             kind = WrongNodeError if error.code == "ResourceExhausted" else BackendError
             raise kind(str(error)) from error
 
-    async def create(self, order: Order, env: Environment) -> Created:
+    async def create(self, order: ProvisionRequest, env: Environment) -> ProvisionedVolume:
         """Call the driver's CreateVolume, and return the data for the PersistentVolume."""
         claim, chosen = order.claim, order.storage_class
         source: Json = {
             field: {"name": ref.name, "namespace": ref.namespace}
             for use, field in parameters.SECRET_FIELDS.items()
-            if (ref := parameters.secret(order, use)) is not None
+            if (ref := parameters.secret_reference_for(order, use)) is not None
         }
-        own = parameters.secret(order, "provisioner")
+        own = parameters.secret_reference_for(order, "provisioner")
         block = claim.spec.volume_mode == "Block"
         fs_type = "" if block else parameters.fs_type(chosen)
         request = pb.CreateVolumeRequest(
             name=order.name,
-            capacity_range=_at_least(claim.requested_bytes),
+            capacity_range=_capacity_range(claim.requested_bytes),
             parameters=parameters.driver_parameters(order),
-            secrets=await _secrets(own, env),
+            secrets=await _fetch_secret_data(own, env),
         )
         async with self._connect() as driver:
             request.volume_capabilities.extend(
@@ -115,7 +117,9 @@ class CSIBackend:
                 )
                 for mode in claim.spec.access_modes
             )
-            for segments in parameters.topologies(order, env.caches) if driver.has_topology else ():
+            for segments in (
+                parameters.candidate_topologies(order, env.caches) if driver.has_topology else ()
+            ):
                 request.accessibility_requirements.requisite.add(segments=segments)
                 request.accessibility_requirements.preferred.add(segments=segments)
             made = (await driver.stub.CreateVolume(request, timeout=CALL_TIMEOUT_S)).volume
@@ -125,9 +129,9 @@ class CSIBackend:
             "volumeAttributes": dict(made.volume_context),
             "fsType": fs_type,
         }
-        return Created(
+        return ProvisionedVolume(
             {"csi": {field: value for field, value in source.items() if value}},
-            _granted(made.capacity_bytes, claim.requested_bytes),
+            _granted_size_bytes(made.capacity_bytes, claim.requested_bytes),
             [dict(each.segments) for each in made.accessible_topology if each.segments],
             {} if own is None else {_DELETION_NAME: own.name, _DELETION_NAMESPACE: own.namespace},
         )
@@ -140,9 +144,9 @@ class CSIBackend:
         ref = SecretReference(
             name=noted.get(_DELETION_NAME, ""), namespace=noted.get(_DELETION_NAMESPACE, "")
         )
-        request = pb.DeleteVolumeRequest(volume_id=_source(volume).volume_handle)
+        request = pb.DeleteVolumeRequest(volume_id=_csi_source(volume).volume_handle)
         with suppress(BackendError):  # the Secret may have gone with the claim's namespace
-            request.secrets.update(await _secrets(ref, env))
+            request.secrets.update(await _fetch_secret_data(ref, env))
         async with self._connect() as driver:
             await driver.stub.DeleteVolume(request, timeout=CALL_TIMEOUT_S)
         return None
@@ -158,26 +162,28 @@ class CSIBackend:
             if _Can.EXPAND_VOLUME not in driver.can:
                 return size_bytes, True
             request = pb.ControllerExpandVolumeRequest(
-                volume_id=_source(volume).volume_handle,
-                capacity_range=_at_least(size_bytes),
-                secrets=await _secrets(_source(volume).controller_expand_secret_ref, env),
-                volume_capability=driver.capability(volume),
+                volume_id=_csi_source(volume).volume_handle,
+                capacity_range=_capacity_range(size_bytes),
+                secrets=await _fetch_secret_data(
+                    _csi_source(volume).controller_expand_secret_ref, env
+                ),
+                volume_capability=driver.volume_capability(volume),
             )
             reply = await driver.stub.ControllerExpandVolume(request, timeout=CALL_TIMEOUT_S)
-        return _granted(reply.capacity_bytes, size_bytes), reply.node_expansion_required
+        return _granted_size_bytes(reply.capacity_bytes, size_bytes), reply.node_expansion_required
 
     async def attach(self, volume: PersistentVolume, node_id: str, env: Environment) -> Json:
         """Call ControllerPublishVolume, if the driver has it; return the publish context."""
-        source = _source(volume)
+        source = _csi_source(volume)
         async with self._connect() as driver:
             if _Can.PUBLISH_UNPUBLISH_VOLUME not in driver.can:
                 return {}
             request = pb.ControllerPublishVolumeRequest(
                 volume_id=source.volume_handle,
                 node_id=node_id,
-                volume_capability=driver.capability(volume),
+                volume_capability=driver.volume_capability(volume),
                 readonly=source.read_only and _Can.PUBLISH_READONLY in driver.can,
-                secrets=await _secrets(source.controller_publish_secret_ref, env),
+                secrets=await _fetch_secret_data(source.controller_publish_secret_ref, env),
                 volume_context=source.volume_attributes,
             )
             reply = await driver.stub.ControllerPublishVolume(request, timeout=CALL_TIMEOUT_S)
@@ -188,26 +194,28 @@ class CSIBackend:
         async with self._connect() as driver:
             if _Can.PUBLISH_UNPUBLISH_VOLUME in driver.can:
                 request = pb.ControllerUnpublishVolumeRequest(
-                    volume_id=_source(volume).volume_handle,
+                    volume_id=_csi_source(volume).volume_handle,
                     node_id=node_id,
-                    secrets=await _secrets(_source(volume).controller_publish_secret_ref, env),
+                    secrets=await _fetch_secret_data(
+                        _csi_source(volume).controller_publish_secret_ref, env
+                    ),
                 )
                 await driver.stub.ControllerUnpublishVolume(request, timeout=CALL_TIMEOUT_S)
 
 
-def _source(volume: PersistentVolume) -> CSISource:
+def _csi_source(volume: PersistentVolume) -> CSISource:
     if volume.spec.csi is None:
         raise BackendError(f"volume {volume.metadata.name} has no CSI source")
     return volume.spec.csi
 
 
-def _at_least(size_bytes: int) -> pb.CapacityRange:
+def _capacity_range(size_bytes: int) -> pb.CapacityRange:
     if size_bytes >= 2**63:
         raise BackendError("the requested capacity is more than CSI can express")
     return pb.CapacityRange(required_bytes=size_bytes)
 
 
-def _granted(size_bytes: int, wanted_bytes: int) -> int:
+def _granted_size_bytes(size_bytes: int, wanted_bytes: int) -> int:
     """Return the size that a CSI driver reported, or `wanted_bytes` if it reported 0 (unknown).
 
     Raises BackendError if the reported size is less than wanted.
@@ -219,7 +227,7 @@ def _granted(size_bytes: int, wanted_bytes: int) -> int:
     return size_bytes or wanted_bytes
 
 
-async def _secrets(ref: SecretReference | None, env: Environment) -> dict[str, str]:
+async def _fetch_secret_data(ref: SecretReference | None, env: Environment) -> dict[str, str]:
     if ref is None or not ref.name:
         return {}
     try:

@@ -11,7 +11,11 @@ from wherry.api.kinds import CSI_NODE, NODE
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import SecretReference, StorageClass
 from wherry.control.framework import Caches
-from wherry.controllers.volume.provisioning.backend import BackendError, Order, WrongNodeError
+from wherry.controllers.volume.provisioning.backend import (
+    BackendError,
+    ProvisionRequest,
+    WrongNodeError,
+)
 
 _PREFIX: Final = "csi.storage.k8s.io/"
 _FS_TYPE: Final = f"{_PREFIX}fstype"
@@ -29,7 +33,7 @@ _RESERVED: Final = {_FS_TYPE} | {
 }
 
 
-def driver_parameters(order: Order) -> dict[str, str]:
+def driver_parameters(order: ProvisionRequest) -> dict[str, str]:
     """Return the StorageClass's parameters without the reserved `csi.storage.k8s.io/` keys."""
     given = {k: v for k, v in order.storage_class.parameters.items() if k not in _RESERVED}
     for key in given:
@@ -47,7 +51,7 @@ def fs_type(storage_class: StorageClass) -> str:
     return given.get(_FS_TYPE) or next(older, "")
 
 
-def secret(order: Order, use: str) -> SecretReference | None:
+def secret_reference_for(order: ProvisionRequest, use: str) -> SecretReference | None:
     """Return the Secret that the StorageClass names for `use` (such as `node-stage`), or None.
 
     The namespace template cannot use the claim's name or annotations, so a claim's author cannot
@@ -64,41 +68,43 @@ def secret(order: Order, use: str) -> SecretReference | None:
     fixed = {"pv.name": order.name, "pvc.namespace": claim.namespace}
     chosen = {f"pvc.annotations['{key}']": value for key, value in claim.annotations.items()}
     return SecretReference(
-        name=_filled(name, {**fixed, **chosen, "pvc.name": claim.name}),
-        namespace=_filled(namespace, fixed),
+        name=_expand_template(name, {**fixed, **chosen, "pvc.name": claim.name}),
+        namespace=_expand_template(namespace, fixed),
     )
 
 
-def _filled(template: str, values: Mapping[str, str]) -> str:
+def _expand_template(template: str, values: Mapping[str, str]) -> str:
     text = re.sub(r"\$\{([^}]*)\}", lambda found: values.get(found[1], found[0]), template)
     if not re.fullmatch("[a-z0-9]([-.a-z0-9]*[a-z0-9])?", text):
         raise BackendError(f'"{template}" resolved to "{text}", which is not a valid name')
     return text
 
 
-def topologies(order: Order, caches: Caches) -> list[dict[str, str]]:
+def candidate_topologies(order: ProvisionRequest, caches: Caches) -> list[dict[str, str]]:
     """Return the topology segments in which a new CSI volume may be created, preferred first.
 
     They are the selected node's, or without one those of all nodes that `allowedTopologies` admits.
     """
     driver = order.storage_class.provisioner
     nodes = [order.node] if order.node else [node.metadata for node in caches[NODE].values()]
-    allowed = (node for node in nodes if _allows(order.storage_class, node))
-    found = sorted({_segments(driver, node, caches) for node in allowed} - {()})
+    allowed = (node for node in nodes if _class_allows_node(order.storage_class, node))
+    found = sorted({_node_topology_segments(driver, node, caches) for node in allowed} - {()})
     if not found:
         raise WrongNodeError(f"no available topology found for driver {driver}")
     first = sum(order.name.encode()) % len(found)  # spreads volumes, alike in each attempt
     return [dict(each) for each in (*found[first:], *found[:first])]
 
 
-def _allows(storage_class: StorageClass, node: ObjectMeta) -> bool:
+def _class_allows_node(storage_class: StorageClass, node: ObjectMeta) -> bool:
     return not storage_class.allowed_topologies or any(
         all(node.labels.get(each.key) in each.values for each in term.match_label_expressions)
         for term in storage_class.allowed_topologies
     )
 
 
-def _segments(driver: str, node: ObjectMeta, caches: Caches) -> tuple[tuple[str, str], ...]:
+def _node_topology_segments(
+    driver: str, node: ObjectMeta, caches: Caches
+) -> tuple[tuple[str, str], ...]:
     listed = caches[CSI_NODE].get(node.name)
     entry = listed.driver(driver) if listed is not None else None
     keys = sorted(entry.topology_keys or ()) if entry is not None else []

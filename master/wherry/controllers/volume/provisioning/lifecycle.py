@@ -34,18 +34,18 @@ from wherry.control.framework import (
     Create,
     Delete,
     Environment,
+    OutcomeEvents,
     Result,
     Source,
-    Telling,
     own_key,
     reference,
 )
 from wherry.control.guarded import normal, patch, patch_status, remove_finalizer, warning
 from wherry.controllers.volume.provisioning.backend import (
-    Backend,
     BackendError,
-    Created,
-    Order,
+    ProvisionedVolume,
+    ProvisionRequest,
+    StorageBackend,
     WrongNodeError,
 )
 from wherry.controllers.volume.reclaim import is_abandoned
@@ -55,25 +55,25 @@ FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
 """Keeps a volume that is deleted before its claim until the reclaim policy has been applied."""
 
 
-def lifecycle(name: str, backend: Backend) -> tuple[Controller, ...]:
+def build_lifecycle_controllers(name: str, backend: StorageBackend) -> tuple[Controller, ...]:
     """Return the provisioner, deleter and resizer for `backend`, named after `name`."""
-    return Provisioner(name, backend), Deleter(name, backend), Resizer(name, backend)
+    return Provisioner(name, backend), VolumeDeleter(name, backend), VolumeResizer(name, backend)
 
 
-def _unbound_claims(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+def _unbound_claim_keys(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     return [claim.metadata.key for claim in caches[CLAIM].values() if not claim.spec.volume_name]
 
 
-def _after_uninstall(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _claim_keys_after_uninstall(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     gone = new is None and LOCAL_PATH.runs_in(old.spec.template)
-    return _unbound_claims(caches, old, new) if gone else ()
+    return _unbound_claim_keys(caches, old, new) if gone else ()
 
 
-def _claim_of(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _claim_keys_of_volume(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return filter(None, [(new or old).claim_key])
 
 
-_OF_CLAIMS: Final = (Source(CLAIM, own_key), Source(VOLUME, _claim_of))
+_OF_CLAIMS: Final = (Source(CLAIM, own_key), Source(VOLUME, _claim_keys_of_volume))
 
 
 class Provisioner:
@@ -82,11 +82,11 @@ class Provisioner:
     indices = ()
     sources = (
         *_OF_CLAIMS,
-        Source(STORAGE_CLASS, _unbound_claims),
-        Source(DEPLOYMENT, _after_uninstall),
+        Source(STORAGE_CLASS, _unbound_claim_keys),
+        Source(DEPLOYMENT, _claim_keys_after_uninstall),
     )
 
-    def __init__(self, name: str, backend: Backend) -> None:
+    def __init__(self, name: str, backend: StorageBackend) -> None:
         self.name = name
         self._backend = backend
 
@@ -101,15 +101,15 @@ class Provisioner:
         if (
             chosen is None
             or meta.annotations.get(STORAGE_PROVISIONER) != chosen.provisioner
-            or not self._backend.serves(chosen.provisioner, env.caches)
+            or not self._backend.handles_provisioner(chosen.provisioner, env.caches)
             or (chosen.waits_for_consumer and not selected)
             or env.caches[VOLUME].get(name) is not None
         ):
             return NOTHING
         failed = f'failed to provision volume with StorageClass "{claim.class_name}"'
         try:
-            order = _order(name, claim, chosen, env.caches)
-            body = _volume(order, await self._backend.create(order, env))
+            order = _build_provision_request(name, claim, chosen, env.caches)
+            body = _build_persistent_volume(order, await self._backend.create(order, env))
         except BackendError as error:
             actions: list[Action] = [
                 warning(CLAIM, meta, "ProvisioningFailed", f"{failed}: {error}")
@@ -119,7 +119,7 @@ class Provisioner:
                     patch(CLAIM, meta, {"metadata": {"annotations": {SELECTED_NODE: None}}})
                 )
             return Result(actions, RETRY_S)
-        telling = Telling(
+        telling = OutcomeEvents(
             reference(CLAIM, meta),
             ("ProvisioningSucceeded", "Successfully provisioned volume {name}"),
             ("ProvisioningFailed", f"{failed}: {{error}}"),
@@ -127,7 +127,9 @@ class Provisioner:
         return Result([Create(VOLUME, "", body, exists_ok=True, telling=telling)])
 
 
-def _order(name: str, claim: PersistentVolumeClaim, chosen: StorageClass, caches: Caches) -> Order:
+def _build_provision_request(
+    name: str, claim: PersistentVolumeClaim, chosen: StorageClass, caches: Caches
+) -> ProvisionRequest:
     spec = claim.spec
     for field, value in (
         ("selector", spec.selector),
@@ -140,10 +142,10 @@ def _order(name: str, claim: PersistentVolumeClaim, chosen: StorageClass, caches
     node = caches[NODE].get(selected)
     if selected and node is None:
         raise WrongNodeError(f'node "{selected}" not found')
-    return Order(name, claim, chosen, node.metadata if node is not None else None)
+    return ProvisionRequest(name, claim, chosen, node.metadata if node is not None else None)
 
 
-def _volume(order: Order, created: Created) -> Json:
+def _build_persistent_volume(order: ProvisionRequest, created: ProvisionedVolume) -> Json:
     claim, chosen = order.claim, order.storage_class
     terms = [
         {
@@ -154,7 +156,7 @@ def _volume(order: Order, created: Created) -> Json:
         for labels in created.topologies
     ]
     spec = {
-        "capacity": _capacity(claim, created.capacity_bytes),
+        "capacity": _format_capacity(claim, created.capacity_bytes),
         "accessModes": claim.spec.access_modes,
         "volumeMode": claim.spec.volume_mode,
         "claimRef": reference(CLAIM, claim.metadata),
@@ -170,17 +172,17 @@ def _volume(order: Order, created: Created) -> Json:
     }
 
 
-def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
+def _format_capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
     """Return a volume's `capacity`: the claim's own text if the size matches, else binary units."""
     if size_bytes == claim.requested_bytes:
         return {"storage": claim.spec.resources.requests["storage"]}
     return {"storage": format_bytes(size_bytes)}
 
 
-class Deleter:
+class VolumeDeleter:
     """Deletes released volumes whose reclaim policy is Delete: the data first, then the object."""
 
-    def __init__(self, name: str, backend: Backend) -> None:
+    def __init__(self, name: str, backend: StorageBackend) -> None:
         self.name = f"{name}-deleter"
         self.sources = (Source(VOLUME, own_key), *backend.sources)
         self.indices = backend.indices
@@ -208,13 +210,13 @@ class Deleter:
         return step or Result(let_go if meta.deleting else [Delete(VOLUME, "", key, meta.uid)])
 
 
-class Resizer:
+class VolumeResizer:
     """Expands a volume when its claim requests more storage than the volume has."""
 
     indices = ()
     sources = _OF_CLAIMS
 
-    def __init__(self, name: str, backend: Backend) -> None:
+    def __init__(self, name: str, backend: StorageBackend) -> None:
         self.name = f"{name}-resizer"
         self._backend = backend
 
@@ -227,7 +229,7 @@ class Resizer:
         if (
             volume is None
             or not volume.names(claim.metadata)
-            or _keeper(volume) != self._backend.name
+            or _backend_name_of_volume(volume) != self._backend.name
         ):
             return NOTHING
         has = (
@@ -251,7 +253,7 @@ class Resizer:
             return Result(
                 [warning(CLAIM, meta, "VolumeResizeFailed", f"{what} failed: {error}")], RETRY_S
             )
-        capacity = _capacity(claim, size_bytes)
+        capacity = _format_capacity(claim, size_bytes)
         if on_node:
             pending = Condition(
                 type=RESIZE_PENDING,
@@ -273,7 +275,7 @@ class Resizer:
         )
 
 
-def _keeper(volume: PersistentVolume) -> str:
+def _backend_name_of_volume(volume: PersistentVolume) -> str:
     """Return the name of a volume's backend: its CSI driver, or its `provisioned-by` annotation."""
     source = volume.spec.csi
     return volume.metadata.annotations.get(PROVISIONED_BY, "") if source is None else source.driver

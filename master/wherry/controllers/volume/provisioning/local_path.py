@@ -30,11 +30,11 @@ from wherry.control.framework import (
 from wherry.control.guarded import warning
 from wherry.controllers.volume.provisioning.backend import (
     BackendError,
-    Created,
-    Order,
+    ProvisionedVolume,
+    ProvisionRequest,
     WrongNodeError,
 )
-from wherry.controllers.volume.provisioning.lifecycle import RETRY_S, lifecycle
+from wherry.controllers.volume.provisioning.lifecycle import RETRY_S, build_lifecycle_controllers
 
 NAME: Final = "local-path-provisioner"
 CLASS_NAME: Final = "local-path"
@@ -43,36 +43,42 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 
 def local_path_controllers() -> tuple[Controller, ...]:
     """Return all controllers that make up the local-path provisioner."""
-    return *lifecycle(NAME, LocalPath()), RequestCleaner(), ClassPublisher()
+    return (
+        *build_lifecycle_controllers(NAME, LocalPathBackend()),
+        ReclaimRequestCleaner(),
+        StorageClassPublisher(),
+    )
 
 
-def _reclaims(node: Any) -> dict[str, str]:
+def _reclaim_requests(node: Any) -> dict[str, str]:
     return {} if node is None else local_path.reclaims(node.metadata.annotations)
 
 
-def _annotate(node: str, volumes: Iterable[str], state: str | None) -> Patch:
+def _reclaim_annotation_patch(node: str, volumes: Iterable[str], state: str | None) -> Patch:
     annotations = {local_path.RECLAIM + volume: state for volume in volumes}
     return Patch(NODE, "", node, {"metadata": {"annotations": annotations}})
 
 
-def _answered(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    return sorted(volume for volume, _ in _reclaims(old).items() ^ _reclaims(new).items())
+def _changed_reclaim_volume_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return sorted(
+        volume for volume, _ in _reclaim_requests(old).items() ^ _reclaim_requests(new).items()
+    )
 
 
-class LocalPath:
+class LocalPathBackend:
     """The `Backend` whose volumes are directories on a node."""
 
     name = local_path.PROVISIONER
     indices = ()
-    sources = (Source(NODE, _answered),)
+    sources = (Source(NODE, _changed_reclaim_volume_keys),)
 
-    def serves(self, provisioner: str, caches: Caches) -> bool:
+    def handles_provisioner(self, provisioner: str, caches: Caches) -> bool:
         """Tell whether `provisioner` is ours, or Rancher's local-path while that is absent."""
         if provisioner != local_path.RANCHER_PROVISIONER:
             return provisioner == self.name
         return not any(LOCAL_PATH.runs_in(d.spec.template) for d in caches[DEPLOYMENT].values())
 
-    async def create(self, order: Order, env: Environment) -> Created:
+    async def create(self, order: ProvisionRequest, env: Environment) -> ProvisionedVolume:
         """Choose the volume's directory on the selected node; the agent creates it on mount."""
         spec, node = order.claim.spec, order.node
         if spec.volume_mode == "Block":
@@ -88,7 +94,7 @@ class LocalPath:
         directory = node.annotations.get(local_path.DIRECTORY, "")
         if not directory.startswith("/") or _HOSTNAME not in node.labels:
             raise WrongNodeError(f'the agent of node "{node.name}" offers no local-path volumes')
-        return Created(
+        return ProvisionedVolume(
             {"local": {"path": f"{directory.rstrip('/')}/{order.name}"}},
             order.claim.requested_bytes,
             [{_HOSTNAME: node.labels[_HOSTNAME]}],
@@ -101,8 +107,8 @@ class LocalPath:
         node = env.caches[NODE].get(owner)
         if node is None:
             return Result(again_s=RETRY_S) if owner and await env.fetch(NODE, owner) else None
-        ask = _annotate(owner, [meta.name], local_path.REQUESTED)
-        match _reclaims(node).get(meta.name):
+        ask = _reclaim_annotation_patch(owner, [meta.name], local_path.REQUESTED)
+        match _reclaim_requests(node).get(meta.name):
             case None:
                 return Result([ask])
             case local_path.REQUESTED:
@@ -120,31 +126,32 @@ class LocalPath:
         return size_bytes, False
 
 
-def _node_with_requests(_caches: Caches, _old: Any, new: Any) -> Iterable[str]:
-    return (new.metadata.name,) if _reclaims(new) else ()
+def _node_keys_with_reclaims(_caches: Caches, _old: Any, new: Any) -> Iterable[str]:
+    return (new.metadata.name,) if _reclaim_requests(new) else ()
 
 
-def _owner(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _owner_node_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return filter(None, [local_path.owner((new or old).metadata.annotations)])
 
 
-class RequestCleaner:
+class ReclaimRequestCleaner:
     """Removes a Node's directory deletion requests for volumes that are gone or to be kept."""
 
     name = f"{NAME}-cleaner"
     indices = ()
-    sources = (Source(NODE, _node_with_requests), Source(VOLUME, _owner))
+    sources = (Source(NODE, _node_keys_with_reclaims), Source(VOLUME, _owner_node_keys))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Remove the stale local-path reclaim annotations from the Node `key`."""
         found = {
-            name: env.caches[VOLUME].get(name) for name in _reclaims(env.caches[NODE].get(key))
+            name: env.caches[VOLUME].get(name)
+            for name in _reclaim_requests(env.caches[NODE].get(key))
         }
         stale = [name for name, volume in found.items() if volume is None or not volume.reclaimable]
-        return Result([_annotate(key, stale, None)]) if stale else NOTHING
+        return Result([_reclaim_annotation_patch(key, stale, None)]) if stale else NOTHING
 
 
-def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+def _storage_class_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the key `local-path` when that StorageClass or the namespace kube-system changes.
 
     kube-system appears in the cache at every start, so the class is checked then too.
@@ -152,12 +159,12 @@ def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return (CLASS_NAME,) if (new or old).metadata.name in ("kube-system", CLASS_NAME) else ()
 
 
-class ClassPublisher:
+class StorageClassPublisher:
     """Creates the StorageClass `local-path` if missing; as the default unless one exists."""
 
     name = f"{NAME}-class"
     indices = ()
-    sources = (Source(NAMESPACE, _the_class), Source(STORAGE_CLASS, _the_class))
+    sources = (Source(NAMESPACE, _storage_class_keys), Source(STORAGE_CLASS, _storage_class_keys))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Create the StorageClass `key` if it is missing; an existing one is never changed."""

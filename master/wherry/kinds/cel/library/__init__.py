@@ -19,7 +19,7 @@ from wherry.kinds.cel.library import (
     text,
     url,
 )
-from wherry.kinds.cel.library.function import Opaque, Overload, Table
+from wherry.kinds.cel.library.function import OpaqueValue, Overload, Table
 
 _TABLE: Final[Table] = {
     signature: implementation
@@ -35,14 +35,14 @@ _COMPARISONS: Final = [
 declare."""
 
 
-def _by_name(signatures: Iterable[str]) -> dict[str, list[Overload]]:
+def _overloads_by_name(signatures: Iterable[str]) -> dict[str, list[Overload]]:
     found: dict[str, list[Overload]] = {}
     for overload in map(Overload.parse, signatures):
         found.setdefault(overload.name, []).append(overload)
     return found
 
 
-FUNCTIONS: Final = _by_name(_TABLE)
+FUNCTIONS: Final = _overloads_by_name(_TABLE)
 """The overloads of the CEL functions that are implemented in Python, by function name."""
 SHARED: Final = frozenset({"indexOf", "lastIndexOf", "string"})
 """Functions that the engine has for scalars, and to which this library adds overloads."""
@@ -58,15 +58,15 @@ TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}
 """The result of `sum()` on an empty list, by element type, which Python cannot see in such a
 list."""
-DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in name} | _by_name(
-    (*_COMPARISONS, "optional.unwrap([?T]) [T]", "<[?T]>.unwrapOpt() [T]")
-)
+DECLARED: Final = {
+    name: each for name, each in FUNCTIONS.items() if "@" not in name
+} | _overloads_by_name((*_COMPARISONS, "optional.unwrap([?T]) [T]", "<[?T]>.unwrapOpt() [T]"))
 
 
-def call(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> Any:
+def call_overload(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> Any:
     """Call the overload of the CEL function `name` that fits `arguments`; return its result.
 
-    `unwrap` turns the engine's handle for an opaque value, such as a quantity, into the `Opaque`.
+    `unwrap` turns the engine's handle for an opaque value, such as a quantity, into the `OpaqueValue`.
 
     Raises:
         ValueError: no overload fits, or the function refuses the values.
@@ -75,8 +75,8 @@ def call(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> A
     for overload in FUNCTIONS[name]:
         if overload.accepts(values):
             plain = (
-                each.value if isinstance(each, Opaque) and typ.name != "T" else given
+                each.value if isinstance(each, OpaqueValue) and typ.name != "T" else given
                 for each, given, typ in zip(values, arguments, overload.takes, strict=True)
             )
-            return overload.typed(_TABLE[overload.signature](*plain))
+            return overload.wrap_result(_TABLE[overload.signature](*plain))
     raise ValueError("no such overload")

@@ -38,22 +38,22 @@ _GO_NAMES: Final = {
 }
 
 
-def _match(pattern: str | re.Pattern[str], text: str) -> re.Match[str]:
+def _require_match(pattern: str | re.Pattern[str], text: str) -> re.Match[str]:
     if found := re.fullmatch(pattern, text):
         return found
     raise ValueError(text)
 
 
-def _double(text: str) -> str:
-    found = _match(_DOUBLE, text)
+def _normalize_double(text: str) -> str:
+    found = _require_match(_DOUBLE, text)
     value = float.fromhex(text.replace("_", "")) if found["hex"] else float(text)
     if math.isinf(value) and not found["infinite"]:
         raise OverflowError
     return repr(value)
 
 
-def _timestamp(text: str) -> str:
-    *fields, fraction, sign, hours, minutes = _match(_TIMESTAMP, text).groups("0")
+def _normalize_timestamp(text: str) -> str:
+    *fields, fraction, sign, hours, minutes = _require_match(_TIMESTAMP, text).groups("0")
     year, month, day, hour, minute, second = map(int, fields)
     offset = timedelta(hours=int(sign + hours), minutes=int(sign + minutes))
     moment = datetime(year, month, day, hour, minute, second, tzinfo=UTC) - offset
@@ -62,15 +62,15 @@ def _timestamp(text: str) -> str:
 
 SPELLINGS: Final[dict[str, Callable[[str], str]]] = {
     "bool": _BOOLS.__getitem__,
-    "int": lambda text: _match("[+-]?[0-9]+", text)[0],
-    "uint": lambda text: _match("[0-9]+", text)[0],
-    "double": _double,
+    "int": lambda text: _require_match("[+-]?[0-9]+", text)[0],
+    "uint": lambda text: _require_match("[0-9]+", text)[0],
+    "double": _normalize_double,
     "duration": lambda text: duration_text(duration_ns(text)),
-    "timestamp": _timestamp,
+    "timestamp": _normalize_timestamp,
 }
 
 
-def respell(typ: str, text: str) -> str:
+def normalize_for_engine(typ: str, text: str) -> str:
     """Return `text` as the engine converts it to `typ`; raise `ValueError` if Go refuses it."""
     try:
         return SPELLINGS[typ](text)
@@ -79,10 +79,10 @@ def respell(typ: str, text: str) -> str:
         raise ValueError(f"type conversion error from 'string' to '{name}'") from error
 
 
-def respell_literal(typ: str, text: str) -> str:
+def normalize_literal(typ: str, text: str) -> str:
     """Respell a literal. One that Go refuses stays, so that a stored expression keeps its meaning."""
     try:
-        return respell(typ, text)
+        return normalize_for_engine(typ, text)
     except ValueError:
         return text
 
@@ -95,7 +95,7 @@ def _print_duration(exact: str) -> str:
 
 
 TABLE: Final[Table] = {
-    **{f"@{typ}(string) string": partial(respell, typ) for typ in SPELLINGS},
+    **{f"@{typ}(string) string": partial(normalize_for_engine, typ) for typ in SPELLINGS},
     "@printTimestamp(string) string": lambda text: re.sub(r"(\.\d*[1-9])0+Z", r"\1Z", text),
     "@nanoseconds(string) int": duration_ns,
     "@printDuration(string) string": _print_duration,

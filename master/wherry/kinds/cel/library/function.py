@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 
-from wherry.kinds.cel.types import STRING, Type
+from wherry.kinds.cel.types import STRING, CelType
 
 Table = dict[str, Callable[..., Any]]
 """Implementations by signature: `<Quantity>.add(int) Quantity`. They raise `ValueError`.
@@ -14,7 +14,7 @@ Table = dict[str, Callable[..., Any]]
 `[T]` is a list, `{T}` a map with string keys, `?T` an optional (None: it is empty).
 """
 HANDLE: Final = -(2**62)
-"""The key of the map that stands for an `Opaque` in the engine."""
+"""The key of the map that stands for an `OpaqueValue` in the engine."""
 _SIGNATURE: Final = re.compile(r"(?:<(.+)>\.)?(.+)\((.*)\) (.+)")
 _CLASSES: Final = {
     "bool": bool,
@@ -30,7 +30,7 @@ _CLASSES: Final = {
 }
 
 
-class Opaque(NamedTuple):
+class OpaqueValue(NamedTuple):
     """A CEL value of a type that only Python implements, such as `Quantity` or `IP`."""
 
     type: str
@@ -44,62 +44,62 @@ class Overload:
     signature: str
     name: str
     method: bool
-    takes: tuple[Type, ...]
-    gives: Type
+    takes: tuple[CelType, ...]
+    gives: CelType
 
     @classmethod
     def parse(cls, signature: str) -> "Overload":
         """Parse a signature such as `<Quantity>.add(int) Quantity`."""
         [(receiver, name, arguments, gives)] = _SIGNATURE.findall(signature)
-        takes = tuple(_type(text) for text in (receiver, *arguments.split(", ")) if text)
-        return cls(signature, name, bool(receiver), takes, _type(gives))
+        takes = tuple(_parse_type(text) for text in (receiver, *arguments.split(", ")) if text)
+        return cls(signature, name, bool(receiver), takes, _parse_type(gives))
 
     def accepts(self, arguments: Sequence[Any]) -> bool:
         """Tell whether the arguments have the types of this overload."""
-        return len(arguments) == len(self.takes) and all(map(_is_a, arguments, self.takes))
+        return len(arguments) == len(self.takes) and all(map(_has_type, arguments, self.takes))
 
-    def typed(self, result: Any) -> Any:
-        """Wrap a function's `result` in `Opaque` if the return type is not built into CEL."""
+    def wrap_result(self, result: Any) -> Any:
+        """Wrap a function's `result` in `OpaqueValue` if the return type is not built into CEL."""
         name = (self.gives.params[0] if self.gives.name == "optional_type" else self.gives).name
-        return result if result is None or name in _CLASSES else Opaque(name, result)
+        return result if result is None or name in _CLASSES else OpaqueValue(name, result)
 
 
-def _type(text: str) -> Type:
+def _parse_type(text: str) -> CelType:
     match text[0]:
         case "[":
-            return Type("list", (_type(text[1:-1]),))
+            return CelType("list", (_parse_type(text[1:-1]),))
         case "{":
-            return Type("map", (STRING, _type(text[1:-1])))
+            return CelType("map", (STRING, _parse_type(text[1:-1])))
         case "?":
-            return Type("optional_type", (_type(text[1:]),))
+            return CelType("optional_type", (_parse_type(text[1:]),))
         case _:
-            return Type(text)
+            return CelType(text)
 
 
-def _is_a(value: Any, typ: Type) -> bool:
+def _has_type(value: Any, typ: CelType) -> bool:
     if typ.name == "T":
         return True
-    if isinstance(value, Opaque):
+    if isinstance(value, OpaqueValue):
         return value.type == typ.name
     if typ.name == "list" and isinstance(value, list):
-        return not value or _is_a(value[0], typ.element)
+        return not value or _has_type(value[0], typ.element_type)
     return type(value) is _CLASSES.get(typ.name)
 
 
-def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
+def parser_to_predicate(parse: Callable[..., Any]) -> Callable[..., bool]:
     """Turn a parser into a test of whether it succeeds, such as `isIP` from `ip`."""
 
-    def test(*arguments: Any) -> bool:
+    def can_parse(*arguments: Any) -> bool:
         try:
             parse(*arguments)
         except ValueError:
             return False
         return True
 
-    return test
+    return can_parse
 
 
-def comparisons(name: str) -> Table:
+def comparison_functions(name: str) -> Table:
     """Return CEL's `isLessThan`, `isGreaterThan` and `compareTo` for the type `name`."""
     return {
         f"<{name}>.isLessThan({name}) bool": lambda a, b: a < b,

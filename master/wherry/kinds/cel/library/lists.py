@@ -25,12 +25,12 @@ def _sum(items: list[Any]) -> Any:
     return totals[-1]
 
 
-def _items(text: str) -> list[str]:
+def _split_list_text(text: str) -> list[str]:
     """Split the engine's text of a list of numbers or times: `[1s, 2s]`."""
     return text[1:-1].split(", ")
 
 
-def _index(items: list[Any], wanted: Any, *, last: bool = False) -> int:
+def _index_of(items: list[Any], wanted: Any, *, last: bool = False) -> int:
     is_bool = isinstance(wanted, bool)  # in Python, True == 1
     places = [
         n for n, item in enumerate(items) if item == wanted and isinstance(item, bool) == is_bool
@@ -38,13 +38,13 @@ def _index(items: list[Any], wanted: Any, *, last: bool = False) -> int:
     return places[-1 if last else 0] if places else -1
 
 
-def _extreme(choose: Callable[[list[Any]], Any], items: list[Any]) -> Any:
+def _min_or_max(choose: Callable[[list[Any]], Any], items: list[Any]) -> Any:
     if not items:
         raise ValueError(f"{choose.__name__} called on empty list")
     return choose(items)
 
 
-def _insert(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
+def _insert_entries(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
     for key in more.keys() & entries.keys():
         raise ValueError(f"insert failed: key {key} already exists")
     return entries | more
@@ -53,17 +53,19 @@ def _insert(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
 TABLE: Final[Table] = {
     **{f"<[{name}]>.isSorted() bool": _is_sorted for name in _ORDERED},
     **{f"<[{name}]>.sum() {name}": _sum for name in _SUMMABLE},
-    **{f"<[{name}]>.min() {name}": partial(_extreme, min) for name in _ORDERED},
-    **{f"<[{name}]>.max() {name}": partial(_extreme, max) for name in _ORDERED},
-    "<[T]>.indexOf(T) int": _index,
-    "<[T]>.lastIndexOf(T) int": partial(_index, last=True),
-    "@items(string) [string]": _items,
-    "@sumUints(string) string": lambda text: str(sum(map(int, _items(text)))),
+    **{f"<[{name}]>.min() {name}": partial(_min_or_max, min) for name in _ORDERED},
+    **{f"<[{name}]>.max() {name}": partial(_min_or_max, max) for name in _ORDERED},
+    "<[T]>.indexOf(T) int": _index_of,
+    "<[T]>.lastIndexOf(T) int": partial(_index_of, last=True),
+    "@items(string) [string]": _split_list_text,
+    "@sumUints(string) string": lambda text: str(sum(map(int, _split_list_text(text)))),
     "@sumDurations(string) string": lambda text: duration_text(
-        _sum([duration_ns(each) for each in _items(text)])
+        _sum([duration_ns(each) for each in _split_list_text(text)])
     ),
     "@keys({T}) [T]": list,
     # The engine expands `transformMap` and `transformMapEntry` to this function, and does not implement it.
-    "cel.@mapInsert({T}, {T}) {T}": _insert,
-    "cel.@mapInsert({T}, T, T) {T}": lambda entries, key, value: _insert(entries, {key: value}),
+    "cel.@mapInsert({T}, {T}) {T}": _insert_entries,
+    "cel.@mapInsert({T}, T, T) {T}": lambda entries, key, value: _insert_entries(
+        entries, {key: value}
+    ),
 }

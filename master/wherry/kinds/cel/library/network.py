@@ -11,13 +11,13 @@ from ipaddress import (
 )
 from typing import Final
 
-from wherry.kinds.cel.library.function import Table, succeeds
+from wherry.kinds.cel.library.function import Table, parser_to_predicate
 
 _Address = IPv4Address | IPv6Address
 _Prefix = IPv4Interface | IPv6Interface
 
 
-def _ip(text: str) -> _Address:
+def _parse_ip(text: str) -> _Address:
     try:
         address = ip_address(text)
     except ValueError as error:
@@ -31,9 +31,9 @@ def _ip(text: str) -> _Address:
     return address
 
 
-def _cidr(text: str) -> _Prefix:
+def _parse_cidr(text: str) -> _Prefix:
     address, _, bits = text.partition("/")
-    if not re.fullmatch("0|[1-9][0-9]{0,2}", bits) or int(bits) > _ip(address).max_prefixlen:
+    if not re.fullmatch("0|[1-9][0-9]{0,2}", bits) or int(bits) > _parse_ip(address).max_prefixlen:
         raise ValueError(f'network address parse error during conversion from string: "{text}"')
     return ip_interface(text)
 
@@ -51,14 +51,14 @@ def _is_global_unicast(address: _Address) -> bool:
     return not (local or address.is_multicast or str(address) == "255.255.255.255")
 
 
-def _contains(outer: _Prefix, inner: _Prefix) -> bool:
+def _contains_cidr(outer: _Prefix, inner: _Prefix) -> bool:
     return inner.ip in outer.network and inner.network.prefixlen >= outer.network.prefixlen
 
 
 TABLE: Final[Table] = {
-    "ip(string) IP": _ip,
-    "isIP(string) bool": succeeds(_ip),
-    "ip.isCanonical(string) bool": lambda text: str(_ip(text)) == text,
+    "ip(string) IP": _parse_ip,
+    "isIP(string) bool": parser_to_predicate(_parse_ip),
+    "ip.isCanonical(string) bool": lambda text: str(_parse_ip(text)) == text,
     "string(IP) string": str,
     "<IP>.family() int": lambda address: address.version,
     "<IP>.isUnspecified() bool": lambda address: address.is_unspecified,
@@ -66,13 +66,13 @@ TABLE: Final[Table] = {
     "<IP>.isLinkLocalMulticast() bool": _is_link_local_multicast,
     "<IP>.isLinkLocalUnicast() bool": lambda address: address.is_link_local,
     "<IP>.isGlobalUnicast() bool": _is_global_unicast,
-    "cidr(string) CIDR": _cidr,
-    "isCIDR(string) bool": succeeds(_cidr),
+    "cidr(string) CIDR": _parse_cidr,
+    "isCIDR(string) bool": parser_to_predicate(_parse_cidr),
     "string(CIDR) string": str,
     "<CIDR>.containsIP(IP) bool": lambda cidr, address: address in cidr.network,
-    "<CIDR>.containsIP(string) bool": lambda cidr, text: _ip(text) in cidr.network,
-    "<CIDR>.containsCIDR(CIDR) bool": _contains,
-    "<CIDR>.containsCIDR(string) bool": lambda cidr, text: _contains(cidr, _cidr(text)),
+    "<CIDR>.containsIP(string) bool": lambda cidr, text: _parse_ip(text) in cidr.network,
+    "<CIDR>.containsCIDR(CIDR) bool": _contains_cidr,
+    "<CIDR>.containsCIDR(string) bool": lambda cidr, text: _contains_cidr(cidr, _parse_cidr(text)),
     "<CIDR>.ip() IP": lambda cidr: cidr.ip,
     "<CIDR>.masked() CIDR": lambda cidr: ip_interface(str(cidr.network)),
     "<CIDR>.prefixLength() int": lambda cidr: cidr.network.prefixlen,

@@ -10,11 +10,11 @@ from wherry.kinds.cel.library.function import HANDLE, Table
 _ESCAPES: Final = dict(zip('\a\b\f\n\r\t\v"\\', 'abfnrtv"\\', strict=True))
 
 
-def _quoted(text: str) -> str:
-    return f'"{"".join(map(_escaped, text))}"'
+def _quote_string(text: str) -> str:
+    return f'"{"".join(map(_escape_character, text))}"'
 
 
-def _escaped(character: str) -> str:
+def _escape_character(character: str) -> str:
     if character in _ESCAPES:
         return f"\\{_ESCAPES[character]}"
     if character.isprintable():
@@ -25,26 +25,28 @@ def _escaped(character: str) -> str:
     )
 
 
-def _written(value: Any) -> str:
+def _format_value(value: Any) -> str:
     match value:
         case list():
-            return f"[{', '.join(map(_written, value))}]"
+            return f"[{', '.join(map(_format_value, value))}]"
         case dict():
             if HANDLE in value:
                 raise ValueError("no formatting function for this type")
-            entries = sorted((_written(key), _written(each)) for key, each in value.items())
+            entries = sorted(
+                (_format_value(key), _format_value(each)) for key, each in value.items()
+            )
             return f"{{{', '.join(map(':'.join, entries))}}}"
         case str():
-            return _quoted(value)
+            return _quote_string(value)
         case bytearray():
-            return f"b{_quoted(value.decode())}"
+            return f"b{_quote_string(value.decode())}"
         case datetime() | timedelta():
-            return _time(value)
+            return _format_time(value)
         case _:
-            return _scalar(value)
+            return _format_scalar(value)
 
 
-def _time(value: datetime | timedelta) -> str:
+def _format_time(value: datetime | timedelta) -> str:
     if isinstance(value, timedelta):
         function, text, unit = "duration", f"{value.total_seconds():.6f}", "s"
     else:
@@ -52,7 +54,7 @@ def _time(value: datetime | timedelta) -> str:
     return f'{function}("{re.sub(r"[.]?0{1,6}$", "", text)}{unit}")'
 
 
-def _scalar(value: Any) -> str:
+def _format_scalar(value: Any) -> str:
     if value is None:
         return "null"
     if not isinstance(value, float):  # an integer, a bool, or a type such as `LIST<DYN>`
@@ -62,4 +64,4 @@ def _scalar(value: Any) -> str:
     return '"NaN"' if math.isnan(value) else '"+Inf"' if value > 0 else '"-Inf"'
 
 
-TABLE: Final[Table] = {"@written(T) string": _written}
+TABLE: Final[Table] = {"@written(T) string": _format_value}

@@ -13,7 +13,7 @@ from typing import Final
 
 from wherry.api.errors import InvalidQuantityError
 from wherry.api.quantity import parse_quantity
-from wherry.kinds.cel.library.function import Table, comparisons, succeeds
+from wherry.kinds.cel.library.function import Table, comparison_functions, parser_to_predicate
 from wherry.kinds.cel.times import INT64
 
 _PARTS: Final = re.compile(r"[+-]?([0-9]*)\.?([0-9]*)(.*)", re.DOTALL)
@@ -30,12 +30,12 @@ class Quantity:
     is_big: bool = field(default=False, compare=False)
     """Go holds its digits in an `inf.Dec` instead of an int64."""
 
-    def has_form_of(self, other: object) -> bool:
+    def has_same_representation(self, other: object) -> bool:
         """Tell whether Go holds an equal quantity in the same way."""
         form = (self.exponent, self.is_big)
         return isinstance(other, Quantity) and (other.exponent, other.is_big) == form
 
-    def digits(self, exponent: int) -> int:
+    def scaled_value(self, exponent: int) -> int:
         """Return the value as a multiple of 10 ** `exponent`."""
         return int(self.value / Fraction(10) ** exponent)
 
@@ -70,7 +70,7 @@ def _add(left: Quantity, right: Quantity) -> Quantity:
     if not (is_big or (left.value and right.value)):
         return right if right.value else left
     exponent = min(left.exponent, right.exponent)
-    a, b = left.digits(exponent), right.digits(exponent)
+    a, b = left.scaled_value(exponent), right.scaled_value(exponent)
     is_big = is_big or any(each not in INT64 for each in (a, b, a + b))
     return Quantity(left.value + right.value, exponent, is_big)
 
@@ -79,7 +79,7 @@ def _subtract(left: Quantity, right: Quantity) -> Quantity:
     return _add(left, Quantity(-right.value, right.exponent, right.is_big))
 
 
-def _integer(quantity: Quantity) -> int:
+def _as_integer(quantity: Quantity) -> int:
     if quantity.is_big or quantity.exponent < 0 or int(quantity.value) not in INT64:
         raise ValueError("cannot convert value to integer")
     return int(quantity.value)
@@ -89,22 +89,22 @@ def _sign(value: Fraction) -> int:
     return (value > 0) - (value < 0)
 
 
-def _float(quantity: Quantity) -> float:
+def _as_float(quantity: Quantity) -> float:
     """Multiply as Go does, with its rounding: `0.3` gives 3 * 0.1, a little more than 0.3."""
-    return float(str(quantity.digits(quantity.exponent))) * float(f"1e{quantity.exponent}")
+    return float(str(quantity.scaled_value(quantity.exponent))) * float(f"1e{quantity.exponent}")
 
 
 TABLE: Final[Table] = {
     "quantity(string) Quantity": _parse,
-    "isQuantity(string) bool": succeeds(_parse),
+    "isQuantity(string) bool": parser_to_predicate(_parse),
     "sign(Quantity) int": lambda quantity: _sign(quantity.value),
     "<Quantity>.sign() int": lambda quantity: _sign(quantity.value),
-    "<Quantity>.isInteger() bool": succeeds(_integer),
-    "<Quantity>.asInteger() int": _integer,
-    "<Quantity>.asApproximateFloat() double": _float,
+    "<Quantity>.isInteger() bool": parser_to_predicate(_as_integer),
+    "<Quantity>.asInteger() int": _as_integer,
+    "<Quantity>.asApproximateFloat() double": _as_float,
     "<Quantity>.add(Quantity) Quantity": _add,
     "<Quantity>.add(int) Quantity": lambda a, b: _add(a, Quantity(Fraction(b))),
     "<Quantity>.sub(Quantity) Quantity": _subtract,
     "<Quantity>.sub(int) Quantity": lambda a, b: _subtract(a, Quantity(Fraction(b))),
-    **comparisons("Quantity"),
+    **comparison_functions("Quantity"),
 }

@@ -3,7 +3,7 @@
 import re
 from typing import Final, NamedTuple
 
-from wherry.kinds.cel.library.function import Table, comparisons, succeeds
+from wherry.kinds.cel.library.function import Table, comparison_functions, parser_to_predicate
 
 _NUMBER: Final = "(0|[1-9][0-9]{0,18})"
 _WORDS: Final = r"[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*"
@@ -36,10 +36,10 @@ def _parse(text: str, normalize: bool = False) -> _Version:  # noqa: FBT001, FBT
 TABLE: Final[Table] = {
     "semver(string) Semver": _parse,
     "semver(string, bool) Semver": _parse,
-    "isSemver(string) bool": succeeds(_parse),
-    "isSemver(string, bool) bool": succeeds(_parse),
+    "isSemver(string) bool": parser_to_predicate(_parse),
+    "isSemver(string, bool) bool": parser_to_predicate(_parse),
     "<Semver>.major() int": lambda version: version.major,
     "<Semver>.minor() int": lambda version: version.minor,
     "<Semver>.patch() int": lambda version: version.patch,
-    **comparisons("Semver"),
+    **comparison_functions("Semver"),
 }

@@ -22,7 +22,7 @@ def _find_all(text: str, pattern: str, most: int = -1) -> list[str]:
     used = set(text)
     mark = next(each for each in map(chr, count(0xE000)) if each not in used)
     try:
-        marked: str = engine.calculate(
+        marked: str = engine.evaluate_internal(
             "regex.replace(text, pattern, marks)",
             text=encode(text),
             pattern=encode(pattern),
@@ -33,28 +33,28 @@ def _find_all(text: str, pattern: str, most: int = -1) -> list[str]:
     return marked.split(mark)[1::2][: most if most >= 0 else None]
 
 
-def _prefix(rule: names.NameRule) -> names.NameRule:
-    return lambda text: rule(names.masked(text))
+def _as_prefix_rule(rule: names.NameRule) -> names.NameRule:
+    return lambda text: rule(names.mask_trailing_dash(text))
 
 
-def _saying(message: str, passes: Callable[[str], object]) -> names.NameRule:
+def _rule_from_predicate(message: str, passes: Callable[[str], object]) -> names.NameRule:
     return lambda text: () if passes(text) else (message,)
 
 
 _FORMATS: Final[dict[str, names.NameRule]] = {
-    "dns1123Label": names.dns1123_label,
-    "dns1123Subdomain": names.dns1123_subdomain,
-    "dns1035Label": names.dns1035_label,
-    "dns1123LabelPrefix": _prefix(names.dns1123_label),
-    "dns1123SubdomainPrefix": _prefix(names.dns1123_subdomain),
-    "dns1035LabelPrefix": _prefix(names.dns1035_label),
-    "qualifiedName": names.qualified_name,
-    "labelValue": names.label_value,
-    "uri": _saying("invalid URI for request", is_url),
-    "uuid": _saying("does not match the UUID format", FORMATS["uuid"]),
-    "byte": _saying("invalid base64", FORMATS["byte"]),
-    "date": _saying("invalid date", FORMATS["date"]),
-    "datetime": _saying("invalid datetime", FORMATS["datetime"]),
+    "dns1123Label": names.dns1123_label_errors,
+    "dns1123Subdomain": names.dns1123_subdomain_errors,
+    "dns1035Label": names.dns1035_label_errors,
+    "dns1123LabelPrefix": _as_prefix_rule(names.dns1123_label_errors),
+    "dns1123SubdomainPrefix": _as_prefix_rule(names.dns1123_subdomain_errors),
+    "dns1035LabelPrefix": _as_prefix_rule(names.dns1035_label_errors),
+    "qualifiedName": names.qualified_name_errors,
+    "labelValue": names.label_value_errors,
+    "uri": _rule_from_predicate("invalid URI for request", is_url),
+    "uuid": _rule_from_predicate("does not match the UUID format", FORMATS["uuid"]),
+    "byte": _rule_from_predicate("invalid base64", FORMATS["byte"]),
+    "date": _rule_from_predicate("invalid date", FORMATS["date"]),
+    "datetime": _rule_from_predicate("invalid datetime", FORMATS["datetime"]),
 }
 TABLE: Final[Table] = {
     "<string>.find(string) string": lambda text, pattern: "".join(_find_all(text, pattern, 1)),

@@ -9,7 +9,7 @@ from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 from urllib.parse import parse_qs, quote, unquote, unquote_to_bytes
 
-from wherry.kinds.cel.library.function import Table, succeeds
+from wherry.kinds.cel.library.function import Table, parser_to_predicate
 
 _PARTS: Final = re.compile(r"(?:([a-zA-Z][-+.a-zA-Z0-9]*):)?([^?]*)\??(.*)")
 _AUTHORITY: Final = re.compile(
@@ -33,36 +33,36 @@ class _URLParts(NamedTuple):
     fragment: str
 
 
-def _error(text: str) -> ValueError:
+def _parse_error(text: str) -> ValueError:
     return ValueError(f'URL parse error during conversion from string: "{text}"')
 
 
-def _split(text: str, *, as_request: bool = True) -> _URLParts:
+def _split_url(text: str, *, as_request: bool = True) -> _URLParts:
     scheme, path, query = _PARTS.findall(text)[0]
     is_absolute = path.startswith("/")
     if _CONTROL.search(text) or not (scheme or is_absolute or text == "*"):
-        raise _error(text)
+        raise _parse_error(text)
     if is_absolute and _BAD_ESCAPE.search(path):
-        raise _error(text)
+        raise _parse_error(text)
     authority = ""
     if path.startswith("//") and (scheme or not (as_request or path.startswith("///"))):
         authority = path[2:].partition("/")[0]
         path = path[2 + len(authority) :]
     found = _AUTHORITY.fullmatch(authority)
     if found is None:
-        raise _error(text)
+        raise _parse_error(text)
     user, host, name, port = map(unquote, found.groups(""))
-    if name.startswith("[") and not succeeds(IPv6Address)(name[1:-1]):
-        raise _error(text)
+    if name.startswith("[") and not parser_to_predicate(IPv6Address)(name[1:-1]):
+        raise _parse_error(text)
     return _URLParts(scheme.lower(), user, host, name, port, path, query, "")
 
 
-def _parse(text: str) -> _URLParts:
-    _split(text)
+def _parse_url(text: str) -> _URLParts:
+    _split_url(text)
     rest, _, fragment = text.partition("#")
     if _BAD_ESCAPE.search(fragment):
-        raise _error(text)
-    return _split(rest, as_request=False)._replace(fragment=fragment)
+        raise _parse_error(text)
+    return _split_url(rest, as_request=False)._replace(fragment=fragment)
 
 
 def _escaped_path(url: _URLParts) -> str:
@@ -74,19 +74,19 @@ def _escaped_path(url: _URLParts) -> str:
     return quote(unquote_to_bytes(url.path), safe="/$&+,;=:@")
 
 
-def _query(url: _URLParts) -> dict[str, list[str]]:
+def _parse_query(url: _URLParts) -> dict[str, list[str]]:
     pairs = (each for each in url.query.split("&") if not (";" in each or _BAD_ESCAPE.search(each)))
     return parse_qs("&".join(pairs), keep_blank_values=True)
 
 
-is_url: Final = succeeds(_split)
+is_url: Final = parser_to_predicate(_split_url)
 TABLE: Final[Table] = {
-    "url(string) URL": _parse,
+    "url(string) URL": _parse_url,
     "isURL(string) bool": is_url,
     "<URL>.getScheme() string": lambda url: url.scheme,
     "<URL>.getHost() string": lambda url: url.host,
     "<URL>.getHostname() string": lambda url: url.name.strip("[]"),
     "<URL>.getPort() string": lambda url: url.port,
     "<URL>.getEscapedPath() string": _escaped_path,
-    "<URL>.getQuery() {[string]}": _query,
+    "<URL>.getQuery() {[string]}": _parse_query,
 }

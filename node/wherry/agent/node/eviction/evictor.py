@@ -21,19 +21,19 @@ from wherry.agent.node.eviction.thresholds import (
     DEFAULTS,
     PODS_MEMORY,
     SIGNALS,
-    Pressure,
+    PressureState,
     Threshold,
 )
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
-from wherry.agent.resources.machine import Filesystem, Supply
+from wherry.agent.resources.machine import Filesystem, ResourceSupply
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.views import Pod
-from wherry.agent.stats.inspector import Inspector, Placed
+from wherry.agent.stats.inspector import Placed, StatsInspector
 from wherry.agent.stats.model import PodStats
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 CLEANUP_S: Final = 30.0
@@ -48,7 +48,7 @@ _EVICTIONS: Final = [
     for name in ("kubelet_evictions", "kubelet_evictions_total")
 ]
 """The count of evictions under the kubelet's name and our earlier one; gauges, since a `Counter`
-must end in `_total`."""
+must end in `_total_requests`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +63,10 @@ class EvictionPolicy:
     most_grace_s: int = 0
     period_s: float = 10.0
 
-    def hard(self, signal: str, capacity: int) -> int:
+    def hard_threshold(self, signal: str, capacity: int) -> int:
         """Return the hard eviction threshold of `signal` at this `capacity`; 0 if it has none."""
         hard = (t for t in self.thresholds if t.signal == signal and t.grace_s is None)
-        return sum(t.least.of(capacity) for t in hard)
+        return sum(t.least.absolute_value(capacity) for t in hard)
 
     def spare_bytes(self, disk: Filesystem) -> int:
         """Return how many more bytes fit on `disk` until it is within 1 % of an eviction threshold.
@@ -75,15 +75,18 @@ class EvictionPolicy:
         images count too, since images mostly share the node's disk.
         """
 
-        def spare(supply: Supply, suffix: str) -> int:
+        def spare_amount(supply: ResourceSupply, suffix: str) -> int:
             size = supply.capacity
             own = (t for t in self.thresholds if t.signal.endswith(suffix))
-            least = max((t.least.of(size) + t.reclaim.of(size) for t in own), default=0)
+            least = max(
+                (t.least.absolute_value(size) + t.reclaim.absolute_value(size) for t in own),
+                default=0,
+            )
             return supply.available - least - size // 100
 
-        if disk.inodes.capacity and spare(disk.inodes, "fs.inodesFree") < 0:
+        if disk.inodes.capacity and spare_amount(disk.inodes, "fs.inodesFree") < 0:
             return -disk.bytes.capacity
-        return spare(disk.bytes, "fs.available")
+        return spare_amount(disk.bytes, "fs.available")
 
 
 class Evictor(PodPlugin):
@@ -93,7 +96,7 @@ class Evictor(PodPlugin):
         self,
         policy: EvictionPolicy,
         agent: Agent,
-        inspector: Inspector,
+        inspector: StatsInspector,
         garbage: GarbageCollector,
         event: Event,
         clock: Clock,
@@ -110,47 +113,49 @@ class Evictor(PodPlugin):
         self._thresholds = [*policy.thresholds, *(replace(t, signal=PODS_MEMORY) for t in memory)]
         self._one_disk = True
         self._limits_at = clock.monotonic()
-        self.pressure = Pressure()
+        self.pressure = PressureState()
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
         """Return a rejection if the node's pressure conditions bar the new pod; otherwise None."""
-        return victims.refusal(pod, self.pressure.conditions)
+        return victims.pressure_rejection(pod, self.pressure.conditions)
 
     async def run(self) -> None:
         """Check eviction thresholds and storage limits periodically, until cancelled."""
-        trouble = Trouble(log, "eviction works again")
+        trouble = FailureLogger(log, "eviction works again")
         while True:
             try:
-                evicted = await self._pass()
-                trouble.succeeded()
+                evicted = await self._check_and_evict()
+                trouble.record_success()
                 if evicted:
                     continue
             except (WherryError, OSError) as error:
-                trouble.failed(f"eviction: {error}; retrying every {self._policy.period_s:.0f} s")
+                trouble.record_failure(
+                    f"eviction: {error}; retrying every {self._policy.period_s:.0f} s"
+                )
             await asyncio.sleep(self._policy.period_s)
 
-    async def _pass(self) -> bool:
+    async def _check_and_evict(self) -> bool:
         """Check limits and thresholds once; return whether a pod was evicted."""
-        if self._archive is not None and self._archive.is_in_the_way():
+        if self._archive is not None and self._archive.should_free_space():
             await asyncio.to_thread(self._archive.trim)  # before the node reports any pressure
-        supplies = await self._observe()
-        if await self._enforce_limits():
+        supplies = await self._observe_signals()
+        if await self._enforce_storage_limits():
             return True
         if not self.pressure.due:
             return False
         resource, condition = SIGNALS[self.pressure.due[0].signal]
-        self._agent.node_event(
+        self._agent.record_node_event(
             "Warning", "EvictionThresholdMet", f"Attempting to reclaim {resource}"
         )
         if condition == "DiskPressure" and await self._garbage.reclaim():
             await asyncio.sleep(SETTLE_S)
-            supplies = await self._observe()
+            supplies = await self._observe_signals()
             if not self.pressure.due:
                 return False
         threshold = self.pressure.due[0]
-        return await self._relieve(threshold, supplies[threshold.signal])
+        return await self._relieve_pressure(threshold, supplies[threshold.signal])
 
-    async def _observe(self) -> dict[str, Supply]:
+    async def _observe_signals(self) -> dict[str, ResourceSupply]:
         machine = self._agent.machine
         disk = machine.disk()
         supplies = {
@@ -163,14 +168,14 @@ class Evictor(PodPlugin):
             if images := await self._inspector.image_filesystem():
                 supplies |= {"imagefs.available": images.bytes, "imagefs.inodesFree": images.inodes}
                 self._one_disk = images.device == disk.device
-            if pods := await self._inspector.all_pods():
+            if pods := await self._inspector.kubepods_stats():
                 left = max(pods.limit_bytes - pods.working_set_bytes, 0)
-                supplies[PODS_MEMORY] = Supply(pods.limit_bytes, left)
+                supplies[PODS_MEMORY] = ResourceSupply(pods.limit_bytes, left)
         now, transition_s = self._clock.monotonic(), self._policy.transition_s
-        self.pressure = self.pressure.step(self._thresholds, supplies, now, transition_s)
+        self.pressure = self.pressure.next_state(self._thresholds, supplies, now, transition_s)
         return supplies
 
-    async def _enforce_limits(self) -> bool:
+    async def _enforce_storage_limits(self) -> bool:
         now = self._clock.monotonic()
         if now < self._limits_at and not self.pressure.due:
             return False
@@ -178,21 +183,21 @@ class Evictor(PodPlugin):
         limited = [each for each in self._candidates() if victims.has_storage_limit(each[0])]
         over = [
             (stats.pod, Rejection(victims.EVICTED, message, grace_s=0))
-            for stats in await self._inspector.with_files(await self._measure(limited))
-            if (message := victims.over_limit(stats))
+            for stats in await self._inspector.with_disk_usage(await self._pod_stats(limited))
+            if (message := victims.storage_limit_message(stats))
         ]
         if over:
             await self._evict(over, "ephemeralpodfs.limit")
         return bool(over)
 
-    async def _relieve(self, threshold: Threshold, supply: Supply) -> bool:
-        pods = await self._measure(self._candidates())
+    async def _relieve_pressure(self, threshold: Threshold, supply: ResourceSupply) -> bool:
+        pods = await self._pod_stats(self._candidates())
         if SIGNALS[threshold.signal].condition == "DiskPressure":
-            pods = await self._inspector.with_files(pods, fresh=True)
-        ranked = victims.rank(pods, threshold.signal, one_disk=self._one_disk)
+            pods = await self._inspector.with_disk_usage(pods, fresh=True)
+        ranked = victims.rank_for_eviction(pods, threshold.signal, one_disk=self._one_disk)
         if not ranked:
             return False
-        pod, message = ranked[0].pod, victims.shortage(ranked[0], threshold, supply)
+        pod, message = ranked[0].pod, victims.eviction_message(ranked[0], threshold, supply)
         grace_s = 0 if threshold.grace_s is None else pod.spec.termination_grace_period_seconds
         if self._policy.most_grace_s >= 0:
             grace_s = min(grace_s, self._policy.most_grace_s)
@@ -207,20 +212,24 @@ class Evictor(PodPlugin):
             if w.pod and w.runtime.sandboxes and w.rejection is None and not w.released.is_set()
         ]
 
-    async def _measure(self, pods: Sequence[Placed]) -> list[PodStats]:
-        return await self._inspector.pods(pods, await self._agent.runtime.stats()) if pods else []
+    async def _pod_stats(self, pods: Sequence[Placed]) -> list[PodStats]:
+        return (
+            await self._inspector.pod_stats(pods, await self._agent.runtime.stats()) if pods else []
+        )
 
     async def _evict(self, pods: Sequence[tuple[Pod, Rejection]], signal: str) -> None:
         """Evict pods, and wait until their resources are free."""
         for pod, rejection in pods:
             log.warning("evicting pod %s: %s", pod.full_name, rejection.message)
-            self._agent.reject(pod.metadata.uid, rejection)
-            PodEvents(pod_ref(pod), self._event).pod("Warning", rejection.reason, rejection.message)
+            self._agent.reject_pod(pod.metadata.uid, rejection)
+            PodEvents(pod_ref(pod), self._event).record_pod_event(
+                "Warning", rejection.reason, rejection.message
+            )
             for evictions in _EVICTIONS:
                 evictions.labels(signal).inc()
         with suppress(TimeoutError):
             async with asyncio.timeout(CLEANUP_S + max(r.grace_s or 0 for _, r in pods)):
                 for pod, _ in pods:
-                    await self._agent.stopped(pod.metadata.uid)
+                    await self._agent.wait_pod_stopped(pod.metadata.uid)
         await self._garbage.remove_containers()
         await asyncio.sleep(SETTLE_S)

@@ -20,18 +20,18 @@ from typing import Final
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.victims import EVICTED
 from wherry.agent.resources.machine import Filesystem
-from wherry.agent.runtime.interface import Image, RuntimeRefusedError, ended, newest
-from wherry.agent.stats.inspector import Inspector
+from wherry.agent.runtime.interface import Image, RuntimeRefusedError, has_exited, latest_attempt
+from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class ImagePolicy:
+class ImageGcPolicy:
     """The settings of image garbage collection.
 
     Percentages are disk usage as `df` shows it. Ages count from an image's last use, and
@@ -51,7 +51,7 @@ def images_to_remove(
     *,
     now: float,
     disk: Filesystem,
-    policy: ImagePolicy,
+    policy: ImageGcPolicy,
     loaded: bool = False,
 ) -> list[Image]:
     """Return the images to delete now, least recently used first.
@@ -66,7 +66,7 @@ def images_to_remove(
     chosen = []
     for image in sorted(images, key=lambda i: (used_at.get(i.id, 0.0), i.id)):
         age_s = now - used_at.get(image.id, 0.0)
-        if image.pinned or _used(image, in_use) or age_s < policy.least_age_s:
+        if image.pinned or _is_image_in_use(image, in_use) or age_s < policy.least_age_s:
             continue
         if image.tags and not image.digests and not loaded:
             continue
@@ -76,7 +76,7 @@ def images_to_remove(
     return chosen
 
 
-def _used(image: Image, in_use: Collection[str]) -> bool:
+def _is_image_in_use(image: Image, in_use: Collection[str]) -> bool:
     return any(name in in_use for name in (image.id, *image.digests, *image.tags))
 
 
@@ -84,7 +84,7 @@ class GarbageCollector:
     """Removes a node's unused images and dead containers."""
 
     def __init__(
-        self, policy: ImagePolicy, agent: Agent, inspector: Inspector, clock: Clock
+        self, policy: ImageGcPolicy, agent: Agent, inspector: StatsInspector, clock: Clock
     ) -> None:
         self._policy = policy
         self._agent = agent
@@ -94,15 +94,17 @@ class GarbageCollector:
 
     async def run(self) -> None:
         """Remove evicted pods' containers and unused images every minute, until cancelled."""
-        trouble = Trouble(log, "garbage collection works again")
+        trouble = FailureLogger(log, "garbage collection works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.remove_containers()
                 await self._remove_images(self._policy)
-                trouble.succeeded()
+                trouble.record_success()
             except (WherryError, OSError) as error:
-                trouble.failed(f"garbage collection: {error}; retrying every {PERIOD_S:.0f} s")
+                trouble.record_failure(
+                    f"garbage collection: {error}; retrying every {PERIOD_S:.0f} s"
+                )
 
     async def reclaim(self) -> bool:
         """Remove all unused images and dead containers; return whether any were removed."""
@@ -128,20 +130,23 @@ class GarbageCollector:
             evicted = worker.released.is_set() and (worker.rejection or status).reason == EVICTED
             over = evicted or status.phase in ("Succeeded", "Failed")
             for record in runtime.containers if evicted or pressure else ():
-                if ended(record) and (over or record is not newest(runtime, record.name)):
+                if has_exited(record) and (
+                    over or record is not latest_attempt(runtime, record.name)
+                ):
                     await self._agent.host.remove_log(worker.ref, record.name, record.attempt)
                     await self._agent.runtime.remove_container(record.id)
                     worker.wake()
                     removed = True
         return removed
 
-    async def _remove_images(self, policy: ImagePolicy, *, loaded: bool = False) -> bool:
+    async def _remove_images(self, policy: ImageGcPolicy, *, loaded: bool = False) -> bool:
         runtime = self._agent.runtime
         disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
-        images, in_use = await runtime.list_images(), await self._in_use()
+        images, in_use = await runtime.list_images(), await self._images_in_use()
         now = self._clock.monotonic()
         self._used_at = {
-            i.id: now if _used(i, in_use) else self._used_at.get(i.id, now) for i in images
+            i.id: now if _is_image_in_use(i, in_use) else self._used_at.get(i.id, now)
+            for i in images
         }
         chosen = images_to_remove(
             images, in_use, self._used_at, now=now, disk=disk, policy=policy, loaded=loaded
@@ -151,7 +156,7 @@ class GarbageCollector:
             await runtime.remove_image(image.id)
         return bool(chosen)
 
-    async def _in_use(self) -> set[str]:
+    async def _images_in_use(self) -> set[str]:
         runtime, named = self._agent.runtime, set[str]()
         for pod in self._agent.active_pods():
             named |= {c.image for c in (*pod.spec.init_containers, *pod.spec.containers)}

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from wherry.agent.resources.machine import Supply
+from wherry.agent.resources.machine import ResourceSupply
 from wherry.agent.spec.resources import STORAGE
 
 
@@ -40,13 +40,13 @@ SIGNALS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Amount:
+class ThresholdValue:
     """An eviction threshold's value: a quantity, a percentage, or the smaller of both."""
 
     quantity: int | None = None
     percent: float | None = None
 
-    def of(self, capacity: int) -> int:
+    def absolute_value(self, capacity: int) -> int:
         """Return the absolute amount, taking the percentage of `capacity`."""
         share = None if self.percent is None else int(capacity * self.percent / 100)
         return min((n for n in (self.quantity, share) if n is not None), default=0)
@@ -60,25 +60,25 @@ class Threshold:
     """
 
     signal: str
-    least: Amount
+    least: ThresholdValue
     grace_s: float | None = None
-    reclaim: Amount = Amount()
+    reclaim: ThresholdValue = ThresholdValue()
 
 
 DEFAULTS: Final = {
-    "memory.available": Amount(100 << 20),
-    "nodefs.available": Amount(1 << 30, 10),
-    "nodefs.inodesFree": Amount(50_000, 5),
-    "imagefs.available": Amount(1 << 30, 15),
-    "imagefs.inodesFree": Amount(50_000, 5),
-    "pid.available": Amount(100),
+    "memory.available": ThresholdValue(100 << 20),
+    "nodefs.available": ThresholdValue(1 << 30, 10),
+    "nodefs.inodesFree": ThresholdValue(50_000, 5),
+    "imagefs.available": ThresholdValue(1 << 30, 15),
+    "imagefs.inodesFree": ThresholdValue(50_000, 5),
+    "pid.available": ThresholdValue(100),
 }
 """The default hard eviction thresholds: the kubelet's percentages with a cap, so that a laptop
 with 60 GB free of 1 TB runs pods (ADR 93)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Pressure:
+class PressureState:
     """The pressure state of a node.
 
     `met_since` has the time since which each threshold is met, `due` the thresholds whose grace
@@ -89,23 +89,29 @@ class Pressure:
     due: tuple[Threshold, ...] = ()
     conditions: Mapping[str, float] = field(default_factory=dict)
 
-    def step(
+    def next_state(
         self,
         thresholds: Iterable[Threshold],
-        supplies: Mapping[str, Supply],
+        supplies: Mapping[str, ResourceSupply],
         now: float,
         transition_s: float,
-    ) -> "Pressure":
+    ) -> "PressureState":
         """Return the next pressure state, given the measured `supplies` by eviction signal."""
-        met = {t: self.met_since.get(t, now) for t in thresholds if self._met(t, supplies)}
+        met = {
+            t: self.met_since.get(t, now) for t in thresholds if self._is_threshold_met(t, supplies)
+        }
         due = [t for t, since in met.items() if now - since >= (t.grace_s or 0)]
         due.sort(key=lambda t: (SIGNALS[t.signal].resource != "memory", t.grace_s is not None))
         lasting = {name: at for name, at in self.conditions.items() if now - at < transition_s}
-        return Pressure(met, tuple(due), lasting | {SIGNALS[t.signal].condition: now for t in met})
+        return PressureState(
+            met, tuple(due), lasting | {SIGNALS[t.signal].condition: now for t in met}
+        )
 
-    def _met(self, threshold: Threshold, supplies: Mapping[str, Supply]) -> bool:
+    def _is_threshold_met(
+        self, threshold: Threshold, supplies: Mapping[str, ResourceSupply]
+    ) -> bool:
         supply = supplies.get(threshold.signal)
         if supply is None or not supply.capacity:  # btrfs does not count inodes
             return False
-        more = threshold.reclaim.of(supply.capacity) if threshold in self.due else 0
-        return supply.available < threshold.least.of(supply.capacity) + more
+        more = threshold.reclaim.absolute_value(supply.capacity) if threshold in self.due else 0
+        return supply.available < threshold.least.absolute_value(supply.capacity) + more

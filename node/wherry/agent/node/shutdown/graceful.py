@@ -57,11 +57,11 @@ class GracefulShutdown(PodPlugin):
     """Delays a shutdown of the machine, stops the pods, and rejects new ones."""
 
     def __init__(self, flags: ShutdownFlags, agent: Agent, logind: Logind) -> None:
-        self._total_s = _period("--shutdown-grace-period", flags.shutdown_grace_period)
-        self._critical_s = _period(
+        self._total_s = _parse_grace_period("--shutdown-grace-period", flags.shutdown_grace_period)
+        self._critical_s = _parse_grace_period(
             "--shutdown-grace-period-critical-pods", flags.shutdown_grace_period_critical_pods
         )
-        reboot_s = _period("--reboot-grace-period", flags.reboot_grace_period)
+        reboot_s = _parse_grace_period("--reboot-grace-period", flags.reboot_grace_period)
         if self._critical_s > self._total_s:
             raise ConfigError(
                 "--shutdown-grace-period-critical-pods must be between 0 and --shutdown-grace-period"
@@ -85,7 +85,7 @@ class GracefulShutdown(PodPlugin):
             try:
                 if not self._agent.shutting_down:
                     await self._delay_one_shutdown()
-                await self._logind.wait_until(shutting_down=False)
+                await self._logind.wait_for_shutdown_state(shutting_down=False)
                 self._agent.shutting_down = False
                 for worker in self._agent.workers():
                     worker.suspend(None)
@@ -94,30 +94,32 @@ class GracefulShutdown(PodPlugin):
                 await asyncio.sleep(RETRY_S)
 
     async def _delay_one_shutdown(self) -> None:
-        most_s = await self._logind.raise_delay(self._total_s + SPARE_S)
+        most_s = await self._logind.raise_inhibit_delay(self._total_s + SPARE_S)
         if most_s < self._total_s:
             self._warn(
                 f"a shutdown waits only {most_s:g} s: raise InhibitDelayMaxSec in the file that "
                 "'systemd-analyze cat-config systemd/logind.conf' shows last with it"
             )
         share = min(most_s / self._total_s, 1.0)
-        async with self._logind.delaying():
-            await self._logind.wait_until(shutting_down=True)
+        async with self._logind.inhibit_shutdown():
+            await self._logind.wait_for_shutdown_state(shutting_down=True)
             self._agent.shutting_down = True
-            self._agent.node_event("Normal", "Shutdown", "Shutdown manager detected shutdown event")
+            self._agent.record_node_event(
+                "Normal", "Shutdown", "Shutdown manager detected shutdown event"
+            )
             async with asyncio.TaskGroup() as tasks:
                 beat = tasks.create_task(self._become_not_ready())
-                await self._stop((self._total_s - self._critical_s) * share, critical=False)
-                await self._stop(self._critical_s * share, critical=True)
+                await self._stop_pods((self._total_s - self._critical_s) * share, critical=False)
+                await self._stop_pods(self._critical_s * share, critical=True)
                 await asyncio.sleep(REPORT_S)
                 beat.cancel()
 
     async def _become_not_ready(self) -> None:
         with contextlib.suppress(StatusError, UnavailableError, OSError):  # or at the next tick
-            await self._agent.heartbeat.beat()
+            await self._agent.heartbeat.send_heartbeat()
 
-    async def _stop(self, grace_s: float, *, critical: bool) -> None:
-        pods = {p.metadata.uid: p for p in self._agent.active_pods() if p.critical == critical}
+    async def _stop_pods(self, grace_s: float, *, critical: bool) -> None:
+        pods = {p.metadata.uid: p for p in self._agent.active_pods() if p.is_critical == critical}
         workers = [worker for worker in self._agent.workers() if worker.ref.uid in pods]
         for worker in workers:
             if self._keeps_pods:
@@ -134,10 +136,10 @@ class GracefulShutdown(PodPlugin):
         if message != self._warned:
             self._warned = message
             log.warning("%s", message)
-            self._agent.node_event("Warning", "ShutdownNotGraceful", message)
+            self._agent.record_node_event("Warning", "ShutdownNotGraceful", message)
 
 
-def _period(flag: str, text: str) -> float:
+def _parse_grace_period(flag: str, text: str) -> float:
     try:
         seconds = parse_duration(text)
     except ValueError as error:

@@ -14,7 +14,7 @@ from wherry.api.objects.view import null_free
 from wherry.kinds.pod import PodStrategy
 from wherry.kinds.rules import names
 from wherry.kinds.schema.check import Schema
-from wherry.process.config_file import Warn, document, name_repeats
+from wherry.process.config_file import Warn, single_document, warn_duplicate_keys
 from wherry.system.text import decode
 
 _REFERENCES: Final = {
@@ -41,8 +41,8 @@ def static_pod(
         ConfigError: the manifest is no valid static pod.
     """
     try:
-        file = document(decode(data), as_written=False)
-        name_repeats(file, warn)
+        file = single_document(decode(data), as_written=False)
+        warn_duplicate_keys(file, warn)
         written = msgspec.convert(null_free(file.value or {}), dict[str, Any])
     except (ValueError, msgspec.ValidationError) as error:
         raise ConfigError(str(error)) from error
@@ -77,26 +77,26 @@ def static_pod(
 def _validate(pod: dict[str, Any], strategy: PodStrategy) -> None:
     meta = pod["metadata"]
     wrong = [
-        *names.check("metadata.name", meta["name"], names.dns1123_subdomain),
-        *names.check("metadata.namespace", meta["namespace"], names.dns1123_label),
+        *names.check("metadata.name", meta["name"], names.dns1123_subdomain_errors),
+        *names.check("metadata.namespace", meta["namespace"], names.dns1123_label_errors),
         *strategy.validate(pod),
         *strategy.validate_create(pod),
     ]
     if wrong:
         raise ConfigError("invalid pod: " + "; ".join(f"{c.field}: {c.message}" for c in wrong))
-    used = set(_fields(pod["spec"]))
+    used = set(_set_field_names(pod["spec"]))
     for resource, fields in _REFERENCES.items():
         if not used.isdisjoint(fields):
             raise ConfigError(f"static pods may not reference {resource}")
 
 
-def _fields(value: Any) -> Iterator[str]:
+def _set_field_names(value: Any) -> Iterator[str]:
     """Yield the names of all fields that are set, at any depth."""
     if isinstance(value, list):
         for item in value:
-            yield from _fields(item)
+            yield from _set_field_names(item)
     elif isinstance(value, dict):
         for name, inner in value.items():
             if inner and name not in ("nodeSelector", "matchLabels"):  # their keys are labels
                 yield name
-                yield from _fields(inner)
+                yield from _set_field_names(inner)

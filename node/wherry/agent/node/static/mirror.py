@@ -29,7 +29,7 @@ def _is_mirror(pod: Pod | None) -> bool:
     return pod is not None and MIRROR in pod.metadata.annotations
 
 
-def mirror_of(pod: Pod, node_uid: str) -> dict[str, Any]:
+def build_mirror_pod(pod: Pod, node_uid: str) -> dict[str, Any]:
     """Return the mirror pod to create; its Node owns it."""
     mirror = pod_json(pod)
     meta = mirror["metadata"]
@@ -39,7 +39,7 @@ def mirror_of(pod: Pod, node_uid: str) -> dict[str, Any]:
     return mirror
 
 
-class WithoutMirrors:
+class NonMirrorPodSource:
     """The `PodSource` of a real node: the informer's pods, without mirror pods."""
 
     def __init__(self, pods: Informer[Pod]) -> None:
@@ -79,7 +79,7 @@ class MirrorPods:
         while True:
             self._wake.clear()
             told, failed = failed, {}
-            static = {p.metadata.key: p for p in self._agent.pods() if p.static}
+            static = {p.metadata.key: p for p in self._agent.pods() if p.is_static}
             mirrors = {p.metadata.key: p for p in self._pods.values() if _is_mirror(p)}
             for key in sorted(static.keys() | mirrors.keys()):
                 try:
@@ -96,7 +96,7 @@ class MirrorPods:
         if mirror is None:
             if pod is not None:
                 node = orjson.loads(await self._api.get(NODE, self._agent.name))
-                body = orjson.dumps(mirror_of(pod, node["metadata"]["uid"]))
+                body = orjson.dumps(build_mirror_pod(pod, node["metadata"]["uid"]))
                 await self._api.create(POD, body, pod.metadata.namespace)
             return
         meta = mirror.metadata
@@ -108,6 +108,6 @@ class MirrorPods:
             with contextlib.suppress(NotFoundError):
                 await self._api.delete(POD, meta.name, meta.namespace, uid=meta.uid, grace_s=0)
             return
-        self._statuses.mirror(pod.metadata.uid, meta.uid)
+        self._statuses.set_mirror_uid(pod.metadata.uid, meta.uid)
         ours = {c.type: c.status for c in mirror.status.conditions if c.type in OURS}
-        self._statuses.seen(pod.metadata.uid, int(meta.resource_version), ours)
+        self._statuses.repair_conditions(pod.metadata.uid, int(meta.resource_version), ours)

@@ -26,7 +26,7 @@ _SUFFIXES: Final = (".yaml", ".yml", ".json", ".manifest")
 
 
 @dataclass(frozen=True, slots=True)
-class _File:
+class _ManifestFile:
     """A manifest's content, its pod (None if the manifest is invalid), and its problems."""
 
     data: bytes | None
@@ -41,7 +41,7 @@ class StaticPods:
         self._directory = directory
         self._agent = agent
         self._mirrors = mirrors
-        self._read: dict[str, _File] = {}
+        self._read: dict[str, _ManifestFile] = {}
         self._told: set[str] = set()
 
     async def run(self) -> None:
@@ -56,20 +56,20 @@ class StaticPods:
                     problems = {f"static pods stay as they are: {error}"}
                 for problem in sorted(problems - self._told):
                     log.warning("%s", problem)
-                    self._agent.node_event("Warning", "InvalidStaticPod", problem)
+                    self._agent.record_node_event("Warning", "InvalidStaticPod", problem)
                 self._told = problems
                 await asyncio.sleep(POLL_S)
 
     def _reconcile(self) -> set[str]:
         """Start and stop static pods; return the problems of the manifests."""
         actual = {
-            p.metadata.annotations[FILE_ANNOTATION]: p for p in self._agent.pods() if p.static
+            p.metadata.annotations[FILE_ANNOTATION]: p for p in self._agent.pods() if p.is_static
         }
         desired: dict[str, Pod] = {}
         problems: set[str] = set()
         if not (actual or self._directory.exists()):
             return problems  # most nodes have no such directory
-        self._read = {name: self._parse(name) for name in self._files()}
+        self._read = {name: self._parse(name) for name in self._list_manifests()}
         for name, file in self._read.items():
             problems.update(f"{self._directory / name}: {each}" for each in file.problems)
             pod = file.pod or actual.get(name)
@@ -81,36 +81,38 @@ class StaticPods:
                 self._agent.pod_changed(pod, None)
                 self._mirrors.wake()
         for pod in missing.values():
-            before = self._agent.find(pod.metadata.namespace, pod.metadata.name)
+            before = self._agent.find_worker(pod.metadata.namespace, pod.metadata.name)
             if before is None or before.pod is not None:
                 self._agent.pod_changed(None, pod)
                 self._mirrors.wake()
         return problems
 
-    def _files(self) -> list[str]:
+    def _list_manifests(self) -> list[str]:
         with os.scandir(self._directory) as entries:
             names = [entry.name for entry in entries if not entry.is_dir(follow_symlinks=False)]
         return sorted(n for n in names if n.endswith(_SUFFIXES) and n[0] != "." and n.isprintable())
 
-    def _parse(self, name: str) -> _File:
+    def _parse(self, name: str) -> _ManifestFile:
         # Validation costs memory that a node without static pods can save.
         from wherry.agent.node.static.manifest import static_pod
 
         path = self._directory / name
         try:
             if not path.is_file():
-                return _File(None, None, ["is not a regular file, or is a link to a missing one"])
+                return _ManifestFile(
+                    None, None, ["is not a regular file, or is a link to a missing one"]
+                )
             with path.open("rb") as file:
                 data = file.read(MAX_BYTES + 1)
         except OSError as error:
-            return _File(None, None, [f"cannot be read: {error.strerror}"])
+            return _ManifestFile(None, None, [f"cannot be read: {error.strerror}"])
         if len(data) > MAX_BYTES:
-            return _File(None, None, [f"longer than {MAX_BYTES} bytes"])
+            return _ManifestFile(None, None, [f"longer than {MAX_BYTES} bytes"])
         if name in self._read and self._read[name].data == data:
             return self._read[name]
         warnings: list[str] = []
         try:
             pod = static_pod(data, self._agent.name, {FILE_ANNOTATION: name}, warnings.append)
         except ConfigError as error:
-            return _File(data, None, [*warnings, str(error)])
-        return _File(data, pod, warnings)
+            return _ManifestFile(data, None, [*warnings, str(error)])
+        return _ManifestFile(data, pod, warnings)

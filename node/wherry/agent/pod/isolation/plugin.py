@@ -12,7 +12,7 @@ from typing import Final
 import orjson
 
 from wherry.agent.plugins.interface import PodPlugin, Rejection, SandboxError
-from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.isolation.security import apparmor_profile, selinux_label
 from wherry.agent.pod.isolation.sysctls import why_forbidden
 from wherry.agent.runtime.config import IDS_PER_POD, PodRef, SandboxConfig
@@ -35,7 +35,7 @@ def has_apparmor() -> bool:
         return False
 
 
-def isolated(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig:
+def with_isolation(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig:
     """Return `config` with a runtime handler, and a user namespace unless `root_id` is 0.
 
     `root_id` is the host id to which the pod's root user is mapped.
@@ -44,17 +44,17 @@ def isolated(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig
     return replace(config, runtime_handler=handler, namespaces=namespaces)
 
 
-class Isolation(PodPlugin):
+class IsolationPlugin(PodPlugin):
     """Admits pods by their security settings, and assigns runtime handlers and user namespaces."""
 
-    def __init__(self, api: Api, runtime: Runtime, settings: PodSettings) -> None:
+    def __init__(self, api: Api, runtime: Runtime, settings: NodePodSettings) -> None:
         self._api = api
         self._runtime = runtime
         self._settings = settings
         self._root_ids: dict[str, int] = {}
         self.features = RuntimeFeatures()
 
-    async def refresh(self) -> None:
+    async def refresh_features(self) -> None:
         """Read the container runtime's supported features into `features`."""
         self.features = await self._runtime.features()
 
@@ -62,15 +62,15 @@ class Isolation(PodPlugin):
         """Reject unsafe sysctls, and settings that neither kernel nor runtime would enforce."""
         spec = pod.spec
         if why := why_forbidden(pod, self._settings.allowed_unsafe_sysctls):
-            return Rejection.of_admission("SysctlForbidden", f"forbidden sysctl: {why}")
+            return Rejection.for_admission("SysctlForbidden", f"forbidden sysctl: {why}")
         profiles = (apparmor_profile(pod, c) for c in (*spec.init_containers, *spec.containers))
         if not self._settings.apparmor and any(p not in ("", "Unconfined") for p in profiles):
             why = "Cannot enforce AppArmor: AppArmor is not enabled on the host"
-            return Rejection.of_admission("AppArmor", why)
+            return Rejection.for_admission("AppArmor", why)
         strict = spec.security_context.supplemental_groups_policy == "Strict"
         if strict and not self.features.supplemental_groups_policy:
             why = "SupplementalGroupsPolicy=Strict is not supported in this node"
-            return Rejection.of_admission("SupplementalGroupsPolicyNotSupported", why)
+            return Rejection.for_admission("SupplementalGroupsPolicyNotSupported", why)
         return None
 
     def ignores_selinux(self, pod: Pod) -> bool:
@@ -95,18 +95,20 @@ class Isolation(PodPlugin):
         """
         if pod.spec.host_users and not pod.spec.runtime_class_name:
             return config
-        handler = (before.runtime_handler if before else "") or await self._handler(pod)
+        handler = (before.runtime_handler if before else "") or await self._runtime_handler(pod)
         if pod.spec.host_users:
-            return isolated(config, handler, 0)
-        if not self.features.of(handler).user_namespaces:
+            return with_isolation(config, handler, 0)
+        if not self.features.for_handler(handler).user_namespaces:
             who = f'RuntimeClass handler "{handler}"' if handler else "runtime"
             raise SandboxError(
                 f"can't set `spec.hostUsers: false`, {who} does not support user namespaces"
             )
-        root_id = (before.root_id if before else 0) or await self._allocate(pod.metadata.uid)
-        return isolated(config, handler, root_id)
+        root_id = (before.root_id if before else 0) or await self._allocate_id_range(
+            pod.metadata.uid
+        )
+        return with_isolation(config, handler, root_id)
 
-    async def _handler(self, pod: Pod) -> str:
+    async def _runtime_handler(self, pod: Pod) -> str:
         name = pod.spec.runtime_class_name
         try:
             return (
@@ -117,7 +119,7 @@ class Isolation(PodPlugin):
         except (StatusError, UnavailableError) as error:
             raise SandboxError(str(error)) from error
 
-    async def _allocate(self, uid: str) -> int:
+    async def _allocate_id_range(self, uid: str) -> int:
         taken = {s.root_id for pod in await self._runtime.list_pods() for s in pod.sandboxes}
         taken.update(self._root_ids.values())  # their sandboxes may not be listed yet
         free = next((root_id for root_id in ROOT_IDS if root_id not in taken), None)

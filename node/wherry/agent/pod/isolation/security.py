@@ -2,7 +2,7 @@
 
 from typing import Final, TypeVar
 
-from wherry.agent.runtime.config import Security, SeLinuxLabel
+from wherry.agent.runtime.config import SecurityConfig, SeLinuxLabel
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.security_views import Profile, SeLinuxOptions
@@ -14,25 +14,29 @@ _ANNOTATED: Final = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfi
 T = TypeVar("T")
 
 
-def security(
+def effective_security(
     pod: Pod, container: Container, image: Image, seccomp_default: str, seccomp_root: str = ""
-) -> Security:
+) -> SecurityConfig:
     """Merge the pod's and the container's `securityContext`; the container's fields win.
 
     Raises:
         ContainerConfigError: runAsNonRoot is set, and the user is root or a name.
     """
     whole, own = pod.spec.security_context, container.security_context
-    user, username = _either(own.run_as_user, whole.run_as_user), ""
-    group = _either(own.run_as_group, whole.run_as_group)
-    if _either(own.run_as_non_root, whole.run_as_non_root) and (why := _why_root(user, image)):
+    user, username = _container_or_pod_value(own.run_as_user, whole.run_as_user), ""
+    group = _container_or_pod_value(own.run_as_group, whole.run_as_group)
+    if _container_or_pod_value(own.run_as_non_root, whole.run_as_non_root) and (
+        why := _non_root_violation(user, image)
+    ):
         raise ContainerConfigError(f'{why} (pod: "{pod.full_name}", container: {container.name})')
     if user is None and group is not None:  # the runtime takes no group without a user
         user, username = (None, image.username) if image.username else (image.uid or 0, "")
     fs_group = () if whole.fs_group is None else (whole.fs_group,)
-    seccomp = _named(own.seccomp_profile or whole.seccomp_profile, seccomp_root) or seccomp_default
+    seccomp = (
+        _profile_name(own.seccomp_profile or whole.seccomp_profile, seccomp_root) or seccomp_default
+    )
     capabilities = own.capabilities
-    return Security(
+    return SecurityConfig(
         privileged=own.privileged,
         run_as_user=user,
         run_as_username=username,
@@ -57,9 +61,9 @@ def apparmor_profile(pod: Pod, container: Container) -> str:
     """
     annotated = pod.metadata.annotations.get(_APPARMOR_ANNOTATION + container.name, "")
     return (
-        _named(container.security_context.app_armor_profile, "localhost")
+        _profile_name(container.security_context.app_armor_profile, "localhost")
         or _ANNOTATED.get(annotated, annotated)
-        or _named(pod.spec.security_context.app_armor_profile, "localhost")
+        or _profile_name(pod.spec.security_context.app_armor_profile, "localhost")
     )
 
 
@@ -70,17 +74,17 @@ def selinux_label(options: SeLinuxOptions | None) -> SeLinuxLabel | None:
     return SeLinuxLabel(options.user, options.role, options.type, options.level)
 
 
-def _either(own: T | None, whole: T | None) -> T | None:
+def _container_or_pod_value(own: T | None, whole: T | None) -> T | None:
     return whole if own is None else own
 
 
-def _named(profile: Profile | None, root: str) -> str:
+def _profile_name(profile: Profile | None, root: str) -> str:
     if profile is None:
         return ""
     return f"{root}/{profile.localhost_profile}" if profile.type == "Localhost" else profile.type
 
 
-def _why_root(user: int | None, image: Image) -> str:
+def _non_root_violation(user: int | None, image: Image) -> str:
     if user is not None:
         return "" if user else "container's runAsUser breaks non-root policy"
     if image.username and image.uid is None:

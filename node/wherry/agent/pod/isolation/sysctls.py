@@ -30,7 +30,7 @@ _IPC: Final = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 _NET: Final = "net."
 
 
-def dotted(name: str) -> str:
+def to_dot_notation(name: str) -> str:
     """Convert a sysctl name from slash notation to dot notation.
 
     For example, `net/ipv4/conf/eth0.1/x` becomes `net.ipv4.conf.eth0/1.x`.
@@ -44,7 +44,9 @@ def parse_allowed(texts: Iterable[str]) -> tuple[str, ...]:
     Raises:
         ConfigError: a sysctl is not namespaced, and would change the whole node.
     """
-    patterns = tuple(dotted(p.strip()) for text in texts for p in text.split(",") if p.strip())
+    patterns = tuple(
+        to_dot_notation(p.strip()) for text in texts for p in text.split(",") if p.strip()
+    )
     for pattern in patterns:
         if not pattern.startswith((*_IPC, _NET)):
             raise ConfigError(f'the sysctls "{pattern}" are not known to be namespaced')
@@ -54,7 +56,7 @@ def parse_allowed(texts: Iterable[str]) -> tuple[str, ...]:
 def why_forbidden(pod: Pod, allowed: Sequence[str]) -> str:
     """Return why the pod's first forbidden sysctl is forbidden; "" if all are allowed."""
     for sysctl in pod.spec.security_context.sysctls:
-        name = dotted(sysctl.name)
+        name = to_dot_notation(sysctl.name)
         if name not in SAFE and not any(fnmatchcase(name, pattern) for pattern in allowed):
             return f'"{name}" not allowlisted'
         if pod.spec.host_network and name.startswith(_NET):

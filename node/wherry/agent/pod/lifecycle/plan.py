@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.resources import (
-    NodeSize,
+    CpuAndMemory,
 )
 from wherry.agent.spec.views import Pod
 from wherry.api.objects import ResourceRequirements
@@ -16,7 +16,7 @@ Applied = Mapping[str, ResourceRequirements]
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class ActionFailure:
     """A failed action, such as creating a container, with its reason and the time of retry."""
 
     reason: str
@@ -25,7 +25,7 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class PodSnapshot:
     """The input of `sync_pod`: a pod, its state in the runtime, and the worker's own state.
 
     `unhealthy` maps the ids of containers whose liveness probe failed to its message; `started` are
@@ -40,7 +40,7 @@ class Snapshot:
     pod: Pod | None
     runtime: RuntimePod
     now: float
-    failures: Mapping[str, Failure] = field(default_factory=dict)
+    failures: Mapping[str, ActionFailure] = field(default_factory=dict)
     unhealthy: Mapping[str, str] = field(default_factory=dict)
     started: frozenset[str] = frozenset()
     stopped: frozenset[str] = frozenset()
@@ -49,8 +49,8 @@ class Snapshot:
     ending_since: float | None = None
     suspend_by: float | None = None
     applied: Applied = field(default_factory=dict)
-    size: NodeSize = field(default_factory=NodeSize)
-    others: NodeSize = field(default_factory=NodeSize)
+    size: CpuAndMemory = field(default_factory=CpuAndMemory)
+    others: CpuAndMemory = field(default_factory=CpuAndMemory)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ Action = (
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class SyncPlan:
     """The actions to perform, in order; `wake_at` is when to decide again at the latest.
 
     `settled`: the pod's containers and sandboxes have stopped, and none will start.

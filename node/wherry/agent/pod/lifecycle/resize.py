@@ -24,20 +24,25 @@ from wherry.agent.pod.lifecycle.plan import (
     Action,
     Applied,
     KillContainer,
-    Plan,
+    PodSnapshot,
     ResizeContainer,
-    Snapshot,
+    SyncPlan,
 )
-from wherry.agent.pod.lifecycle.state import ending
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
+from wherry.agent.pod.lifecycle.state import termination_reason
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    latest_attempt,
+)
 from wherry.agent.spec.resources import (
     COMPUTE,
-    NodeSize,
-    compute_amounts,
-    same,
-    size_of,
-    with_compute,
-    with_pod_level,
+    CpuAndMemory,
+    cpu_and_memory_amounts,
+    requested_cpu_and_memory,
+    same_cpu_and_memory,
+    with_cpu_and_memory,
+    with_pod_level_resources,
     with_resources,
 )
 from wherry.agent.spec.views import Container, Pod
@@ -51,7 +56,7 @@ DEFERRED_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class PendingResize:
     """A running container whose resources differ from those of the spec."""
 
     record: ContainerRecord
@@ -59,18 +64,20 @@ class Wanted:
     restart: bool
 
 
-def written(container: Container) -> str:
+def resources_annotation(container: Container) -> str:
     """Return the container's cpu and memory resources as JSON, for `wherry.io/resources`."""
-    return msgspec.json.encode(_compute(container.resources)).decode()
+    return msgspec.json.encode(_cpu_and_memory_only(container.resources)).decode()
 
 
-def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
+def actual_resources(
+    pod: Pod, record: ContainerRecord, applied: Applied
+) -> ResourceRequirements | None:
     """Return the requests and limits that a container currently runs with.
 
     Return None if they are unknown, because an older agent created the container. An init container
     that has succeeded also gives None, so that the pod counts with those of the spec.
     """
-    if _succeeded_init(pod, record):
+    if _is_completed_init(pod, record):
         return None
     if record.id in applied:
         return applied[record.id]
@@ -81,10 +88,10 @@ def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequi
     return _decode(text) if text else None
 
 
-def _succeeded_init(pod: Pod, record: ContainerRecord) -> bool:
+def _is_completed_init(pod: Pod, record: ContainerRecord) -> bool:
     if record.state is not ContainerState.EXITED or record.exit_code:
         return False
-    return any(c.name == record.name and not c.sidecar for c in pod.spec.init_containers)
+    return any(c.name == record.name and not c.is_sidecar for c in pod.spec.init_containers)
 
 
 def pod_level_key(container_id: str) -> str:
@@ -92,88 +99,105 @@ def pod_level_key(container_id: str) -> str:
     return f"pod/{container_id}"
 
 
-def _outdated(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
+def _outdated_pod_resources(
+    pod: Pod, record: ContainerRecord, applied: Applied
+) -> ResourceRequirements | None:
     """Return the pod-level resources a container runs with if the spec differs; else None."""
     if (asked := pod.spec.resources) is None:
         return None
     had = applied.get(pod_level_key(record.id), pod.status.resources)
-    return None if had is None or same(had, asked) else had
+    return None if had is None or same_cpu_and_memory(had, asked) else had
 
 
-def _pod_level(pod: Pod, runtime: RuntimePod, applied: Applied) -> ResourceRequirements | None:
+def _old_pod_level_resources(
+    pod: Pod, runtime: RuntimePod, applied: Applied
+) -> ResourceRequirements | None:
     """Return the old pod-level resources while their resize is incomplete; otherwise None."""
     if pod.spec.resources is None:
         return None
     names = (c.name for c in (*pod.spec.containers, *pod.spec.init_containers))
-    records = [r for name in names if (r := newest(runtime, name)) and not _succeeded_init(pod, r)]
+    records = [
+        r
+        for name in names
+        if (r := latest_attempt(runtime, name)) and not _is_completed_init(pod, r)
+    ]
     running = [record for record in records if record.state is ContainerState.RUNNING]
-    return next(filter(None, (_outdated(pod, r, applied) for r in running or records)), None)
+    return next(
+        filter(None, (_outdated_pod_resources(pod, r, applied) for r in running or records)), None
+    )
 
 
-def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
+def containers_to_resize(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[PendingResize]:
     """Return the running containers whose resources are not those of the spec."""
     found = []
     for container in (*pod.spec.containers, *pod.spec.init_containers):
         record = next((r for r in runtime.containers if r.name == container.name), None)
         if record is None or record.state is not ContainerState.RUNNING:
             continue
-        now = actual(pod, record, applied) or container.resources
-        outdated = _outdated(pod, record, applied)
-        if outdated is None and same(now, container.resources):
+        now = actual_resources(pod, record, applied) or container.resources
+        outdated = _outdated_pod_resources(pod, record, applied)
+        if outdated is None and same_cpu_and_memory(now, container.resources):
             continue
         own = pod.spec.resources
-        before, after = _inheriting(now, outdated or own), _inheriting(container.resources, own)
-        runs_once = not container.sidecar and container in pod.spec.init_containers
-        restart = not runs_once and _restarts(container, before, after)
-        found.append(Wanted(record, container, restart))
+        before, after = (
+            _with_pod_level_limits(now, outdated or own),
+            _with_pod_level_limits(container.resources, own),
+        )
+        runs_once = not container.is_sidecar and container in pod.spec.init_containers
+        restart = not runs_once and _resize_needs_restart(container, before, after)
+        found.append(PendingResize(record, container, restart))
     return found
 
 
-def pod_level_granted(snapshot: Snapshot, pod: Pod, record: ContainerRecord) -> bool:
+def is_pod_resize_granted(snapshot: PodSnapshot, pod: Pod, record: ContainerRecord) -> bool:
     """Tell whether a granted resize gives the container's next run new pod-level resources."""
     return (
-        _outdated(pod, record, snapshot.applied) is not None
-        and not resize_pending(snapshot, pod)[0]
+        _outdated_pod_resources(pod, record, snapshot.applied) is not None
+        and not resize_pending_reason(snapshot, pod)[0]
     )
 
 
 def resize_key(container_id: str) -> str:
-    """Return the key of a container's resize in `Snapshot.failures`."""
+    """Return the key of a container's resize in `PodSnapshot.failures`."""
     return f"resize/{container_id}"
 
 
-def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
+def with_actual_resources(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
     """Return a copy of `pod` with the resources it actually runs with in place of the spec's."""
-    by_name = {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
-    return with_pod_level(with_resources(pod, by_name), _pod_level(pod, runtime, applied))
+    by_name = {r.name: actual_resources(pod, r, applied) for r in reversed(runtime.containers)}
+    return with_pod_level_resources(
+        with_resources(pod, by_name), _old_pod_level_resources(pod, runtime, applied)
+    )
 
 
-def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
+def reserved_resources(pod: Pod, runtime: RuntimePod, applied: Applied) -> CpuAndMemory:
     """Return the cpu and memory that a pod reserves on the node.
 
     Existing containers count with their actual requests, the others with those of the spec.
     """
-    return size_of(as_running(pod, runtime, applied))
+    return requested_cpu_and_memory(with_actual_resources(pod, runtime, applied))
 
 
-def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[str, str]:
+def resize_refusal(
+    pod: Pod, has: CpuAndMemory, size: CpuAndMemory, others: CpuAndMemory
+) -> tuple[str, str]:
     """Return reason and message why the node refuses a resize; ("", "") if it does not.
 
     Args:
         pod: The pod with the new requests.
-        has: The pod's reserved resources (`promised`); a smaller request is always granted.
+        has: The pod's reserved resources (`reserved_resources`); a smaller request is always granted.
         size: The node's allocatable resources.
         others: The resources that the node's other pods have reserved.
     """
-    asked = size_of(pod)
+    asked = requested_cpu_and_memory(pod)
     deferred = ""
     for name in ("cpu", "memory"):
-        wants, most = asked.of(name), size.of(name)
+        wants, most = asked.amount_of(name), size.amount_of(name)
         if most and wants > most:
             why = f"Node didn't have enough capacity: {name}, requested: {wants}, capacity: {most}"
             return "Infeasible", why
-        used = others.of(name)
-        if most and wants > has.of(name) and wants + used > most and not deferred:
+        used = others.amount_of(name)
+        if most and wants > has.amount_of(name) and wants + used > most and not deferred:
             deferred = (
                 f"Node didn't have enough resource: {name}, requested: {wants}, used: {used}, "
                 f"capacity: {most}"
@@ -181,25 +205,27 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
-def resize_pending(snapshot: Snapshot, pod: Pod) -> tuple[str, str]:
+def resize_pending_reason(snapshot: PodSnapshot, pod: Pod) -> tuple[str, str]:
     """Return reason and message for PodResizePending; ("", "") if the node grants the resize."""
-    has = promised(pod, snapshot.runtime, snapshot.applied)
-    return pending(pod, has, snapshot.size, snapshot.others)
+    has = reserved_resources(pod, snapshot.runtime, snapshot.applied)
+    return resize_refusal(pod, has, snapshot.size, snapshot.others)
 
 
-def _inheriting(
+def _with_pod_level_limits(
     own: ResourceRequirements, pod: ResourceRequirements | None
 ) -> ResourceRequirements:
     limits = {**pod.limits, **own.limits} if pod else own.limits
     return ResourceRequirements(requests=own.requests, limits=limits)
 
 
-def _restarts(container: Container, now: ResourceRequirements, then: ResourceRequirements) -> bool:
+def _resize_needs_restart(
+    container: Container, now: ResourceRequirements, then: ResourceRequirements
+) -> bool:
     """Tell whether going from `now` to `then` changes a resource that needs a restart.
 
     That is a resource whose `resizePolicy` is RestartContainer.
     """
-    before, after = compute_amounts(now), compute_amounts(then)
+    before, after = cpu_and_memory_amounts(now), cpu_and_memory_amounts(then)
     changed = {"cpu": before[::2] != after[::2], "memory": before[1::2] != after[1::2]}
     return any(
         changed.get(policy.resource_name, False) and policy.restart_policy == "RestartContainer"
@@ -207,19 +233,19 @@ def _restarts(container: Container, now: ResourceRequirements, then: ResourceReq
     )
 
 
-def _compute(resources: ResourceRequirements) -> ResourceRequirements:
+def _cpu_and_memory_only(resources: ResourceRequirements) -> ResourceRequirements:
     return ResourceRequirements(
         requests={k: v for k, v in resources.requests.items() if k in COMPUTE},
         limits={k: v for k, v in resources.limits.items() if k in COMPUTE},
     )
 
 
-def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
+def plan_resize(snapshot: PodSnapshot, pod: Pod) -> SyncPlan:
     """Plan the resize or restart of containers whose resources differ from the spec."""
-    changes = wanted(pod, snapshot.runtime, snapshot.applied)
-    reason, _ = resize_pending(snapshot, pod) if changes else ("", "")
+    changes = containers_to_resize(pod, snapshot.runtime, snapshot.applied)
+    reason, _ = resize_pending_reason(snapshot, pod) if changes else ("", "")
     if reason:
-        return Plan((), snapshot.now + DEFERRED_S if reason == "Deferred" else None)
+        return SyncPlan((), snapshot.now + DEFERRED_S if reason == "Deferred" else None)
     actions: list[Action] = []
     retries = []
     for resize in changes:
@@ -235,46 +261,50 @@ def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
             actions.append(KillContainer(record.id, record.name, grace_s, message))
         else:
             actions.append(ResizeContainer(record.id, record.name))
-    return Plan(tuple(actions), min(retries, default=None))
+    return SyncPlan(tuple(actions), min(retries, default=None))
 
 
-def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[str, Any]:
+def resource_fields(pod: Pod, container: Container, snapshot: PodSnapshot) -> dict[str, Any]:
     """Return `resources` (actual) and `allocatedResources` (reserved) of a container status."""
-    record, asked = newest(snapshot.runtime, container.name), container.resources
+    record, asked = latest_attempt(snapshot.runtime, container.name), container.resources
     if record is None:
         return {}
-    return _fields(asked, actual(pod, record, snapshot.applied), pod, snapshot)
+    return _resource_status_fields(
+        asked, actual_resources(pod, record, snapshot.applied), pod, snapshot
+    )
 
 
-def pod_level_fields(pod: Pod, snapshot: Snapshot) -> dict[str, Any]:
+def pod_level_fields(pod: Pod, snapshot: PodSnapshot) -> dict[str, Any]:
     """Return the pod status fields `resources` and `allocatedResources`.
 
     The dict is empty if the pod has no pod-level resources.
     """
     if (asked := pod.spec.resources) is None:
         return {}
-    return _fields(asked, _pod_level(pod, snapshot.runtime, snapshot.applied), pod, snapshot)
+    return _resource_status_fields(
+        asked, _old_pod_level_resources(pod, snapshot.runtime, snapshot.applied), pod, snapshot
+    )
 
 
-def _fields(
-    asked: ResourceRequirements, now: ResourceRequirements | None, pod: Pod, snapshot: Snapshot
+def _resource_status_fields(
+    asked: ResourceRequirements, now: ResourceRequirements | None, pod: Pod, snapshot: PodSnapshot
 ) -> dict[str, Any]:
-    has = with_compute(asked, now)
-    granted = has if has is asked or resize_pending(snapshot, pod)[0] else asked
+    has = with_cpu_and_memory(asked, now)
+    granted = has if has is asked or resize_pending_reason(snapshot, pod)[0] else asked
     shown = {"requests": has.requests, "limits": has.limits}
     status: dict[str, Any] = {"resources": {k: dict(v) for k, v in shown.items() if v}}
     return status | ({"allocatedResources": dict(granted.requests)} if granted.requests else {})
 
 
-def resize_conditions(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
+def resize_conditions(pod: Pod, snapshot: PodSnapshot) -> list[tuple[str, bool, str, str]]:
     """Return PodResizePending or PodResizeInProgress as (type, status, reason, message).
 
     The list is empty if no resize is under way.
     """
-    changing = wanted(pod, snapshot.runtime, snapshot.applied)
-    if not changing or ending(snapshot) is not None:
+    changing = containers_to_resize(pod, snapshot.runtime, snapshot.applied)
+    if not changing or termination_reason(snapshot) is not None:
         return []
-    reason, why = resize_pending(snapshot, pod)
+    reason, why = resize_pending_reason(snapshot, pod)
     if reason:
         return [("PodResizePending", True, reason, why)]
     failures = [snapshot.failures.get(resize_key(r.record.id)) for r in changing]

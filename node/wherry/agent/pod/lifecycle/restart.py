@@ -19,7 +19,7 @@ has the number of its round in an annotation, so no state is needed besides the 
 
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Snapshot
+from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
 from wherry.agent.spec.views import Container, Pod
 
@@ -32,7 +32,7 @@ LOST_REASON: Final = "Unknown"
 """containerd's reason for a container whose end it did not see, as after a reboot: that is no crash."""
 
 
-def rule_action(container: Container, record: ContainerRecord) -> str:
+def restart_rule_action(container: Container, record: ContainerRecord) -> str:
     """Return the action of the first `restartPolicyRules` entry matching the exit code, or ""."""
     for rule in container.restart_policy_rules if record.state is ContainerState.EXITED else ():
         if (record.exit_code in rule.exit_codes.values) == (rule.exit_codes.operator == "In"):
@@ -48,11 +48,11 @@ def will_restart(pod: Pod, record: ContainerRecord) -> bool:
     container = pod.container(record.name)
     if container is None or container in pod.spec.ephemeral_containers:
         return False
-    if record.exit_code == 0 and not container.sidecar and container in pod.spec.init_containers:
+    if record.exit_code == 0 and not container.is_sidecar and container in pod.spec.init_containers:
         return False
     policy = container.restart_policy or pod.spec.restart_policy
     by_policy = policy == "Always" or (policy == "OnFailure" and record.exit_code != 0)
-    return by_policy or bool(rule_action(container, record))
+    return by_policy or bool(restart_rule_action(container, record))
 
 
 def can_restart_all(pod: Pod) -> bool:
@@ -61,24 +61,24 @@ def can_restart_all(pod: Pod) -> bool:
     return any(rule.action == RESTART_ALL for c in containers for rule in c.restart_policy_rules)
 
 
-def current_round(pod: Pod, runtime: RuntimePod) -> int:
+def restart_all_count(pod: Pod, runtime: RuntimePod) -> int:
     """Return how often RestartAllContainers has been triggered, a pending restart included."""
     found = 0
     for record in runtime.containers:
         container = pod.container(record.name)
-        asks = container is not None and rule_action(container, record) == RESTART_ALL
-        found = max(found, record.round + asks)
+        asks = container is not None and restart_rule_action(container, record) == RESTART_ALL
+        found = max(found, record.restart_all_count + asks)
     return found
 
 
-def superseded(pod: Pod, runtime: RuntimePod, record: ContainerRecord) -> bool:
+def predates_restart_all(pod: Pod, runtime: RuntimePod, record: ContainerRecord) -> bool:
     """Tell whether an init or app container predates the pod's last RestartAllContainers."""
     if not can_restart_all(pod) or pod.container(record.name) in pod.spec.ephemeral_containers:
         return False
-    return record.round < current_round(pod, runtime)
+    return record.restart_all_count < restart_all_count(pod, runtime)
 
 
-def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
+def restart_at(record: ContainerRecord, snapshot: PodSnapshot) -> float:
     """Return when the next attempt of a container that has ended may start.
 
     The kubelet decides on a restart when a probe fails, while the container still runs, so it
@@ -92,7 +92,7 @@ def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
             return now
     if record.finished_at > now + MAX_BACKOFF_S:  # the clock has been set back since
         return now
-    return record.finished_at + (0.0 if _reset(record) else record.backoff_s)
+    return record.finished_at + (0.0 if _should_reset_backoff(record) else record.backoff_s)
 
 
 def next_backoff_s(record: ContainerRecord | None) -> float:
@@ -102,10 +102,10 @@ def next_backoff_s(record: ContainerRecord | None) -> float:
     """
     if record is None:
         return 0.0
-    if _reset(record) or not record.backoff_s:
+    if _should_reset_backoff(record) or not record.backoff_s:
         return FIRST_BACKOFF_S
     return min(record.backoff_s * 2, MAX_BACKOFF_S)
 
 
-def _reset(record: ContainerRecord) -> bool:
+def _should_reset_backoff(record: ContainerRecord) -> bool:
     return record.finished_at - record.created_at > RESET_AFTER_S or record.reason == LOST_REASON

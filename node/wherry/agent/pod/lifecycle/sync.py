@@ -21,67 +21,76 @@ from dataclasses import replace
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
-    Plan,
+    PodSnapshot,
     RemoveContainer,
     RemoveSandbox,
     RunSandbox,
-    Snapshot,
     StartContainer,
     StopSandbox,
+    SyncPlan,
 )
-from wherry.agent.pod.lifecycle.resize import actual, pod_level_granted, resize_pending, resize_step
+from wherry.agent.pod.lifecycle.resize import (
+    actual_resources,
+    is_pod_resize_granted,
+    plan_resize,
+    resize_pending_reason,
+)
 from wherry.agent.pod.lifecycle.restart import (
-    current_round,
     next_backoff_s,
+    predates_restart_all,
+    restart_all_count,
     restart_at,
-    rule_action,
-    superseded,
+    restart_rule_action,
 )
 from wherry.agent.pod.lifecycle.state import (
-    changed,
-    deadline,
-    ended_for_good,
-    ending,
-    init_done,
-    initialized,
+    active_deadline,
+    has_ended_permanently,
+    is_init_done,
+    is_initialized,
+    needs_replacement,
+    termination_reason,
     usable_sandbox,
 )
-from wherry.agent.pod.lifecycle.termination import alive, next_kills
+from wherry.agent.pod.lifecycle.termination import live_containers, next_kills
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,
     RuntimePod,
     Sandbox,
-    ended,
-    newest,
+    has_exited,
+    latest_attempt,
 )
 from wherry.agent.spec.lifecycle_views import Probe
-from wherry.agent.spec.resources import same
+from wherry.agent.spec.resources import same_cpu_and_memory
 from wherry.agent.spec.views import Container, Pod
 
 
-def sync_pod(snapshot: Snapshot) -> Plan:
+def sync_pod(snapshot: PodSnapshot) -> SyncPlan:
     """Decide the next actions for one pod."""
     pod = snapshot.pod
     if pod is None:
-        return _remove_all(snapshot)
-    if ending(snapshot) is not None:
-        return _end(snapshot)
+        return _plan_removal(snapshot)
+    if termination_reason(snapshot) is not None:
+        return _plan_termination(snapshot)
     if snapshot.suspend_by is not None:
-        return Plan(next_kills(snapshot))
+        return SyncPlan(next_kills(snapshot))
     sandbox = usable_sandbox(pod, snapshot.runtime)
-    plan = _replace_sandbox(snapshot, pod) if sandbox is None else _run(snapshot, pod, sandbox)
-    wakes = [t for t in (plan.wake_at, deadline(pod)) if t is not None]
-    garbage = tuple(_garbage(snapshot.runtime)) if not plan.actions else ()
-    return Plan((*plan.actions, *garbage), min(wakes, default=None), plan.settled)
+    plan = (
+        _replace_sandbox(snapshot, pod)
+        if sandbox is None
+        else _plan_running_pod(snapshot, pod, sandbox)
+    )
+    wakes = [t for t in (plan.wake_at, active_deadline(pod)) if t is not None]
+    garbage = tuple(_garbage_collection_actions(snapshot.runtime)) if not plan.actions else ()
+    return SyncPlan((*plan.actions, *garbage), min(wakes, default=None), plan.settled)
 
 
 # -- ending -----------------------------------------------------------------------------
 
 
-def _remove_all(snapshot: Snapshot) -> Plan:
+def _plan_removal(snapshot: PodSnapshot) -> SyncPlan:
     if kills := next_kills(snapshot):
-        return Plan(kills)
+        return SyncPlan(kills)
     removals = [RemoveSandbox(s.id) for s in snapshot.runtime.sandboxes]
     loose = {s.id for s in snapshot.runtime.sandboxes}
     strays = [
@@ -89,18 +98,18 @@ def _remove_all(snapshot: Snapshot) -> Plan:
         for c in snapshot.runtime.containers
         if c.sandbox_id not in loose
     ]
-    actions: tuple[Action, ...] = (*_stops(snapshot), *removals, *strays)
-    return Plan(actions, settled=not actions)
+    actions: tuple[Action, ...] = (*_stop_sandbox_actions(snapshot), *removals, *strays)
+    return SyncPlan(actions, settled=not actions)
 
 
-def _end(snapshot: Snapshot) -> Plan:
+def _plan_termination(snapshot: PodSnapshot) -> SyncPlan:
     if kills := next_kills(snapshot):
-        return Plan(kills)
-    stops = tuple(_stops(snapshot))
-    return Plan(stops, settled=not stops)
+        return SyncPlan(kills)
+    stops = tuple(_stop_sandbox_actions(snapshot))
+    return SyncPlan(stops, settled=not stops)
 
 
-def _stops(snapshot: Snapshot) -> Iterator[StopSandbox]:
+def _stop_sandbox_actions(snapshot: PodSnapshot) -> Iterator[StopSandbox]:
     for sandbox in snapshot.runtime.sandboxes:
         if sandbox.ready or sandbox.id not in snapshot.stopped:
             yield StopSandbox(sandbox.id)
@@ -109,19 +118,19 @@ def _stops(snapshot: Snapshot) -> Iterator[StopSandbox]:
 # -- running ----------------------------------------------------------------------------
 
 
-def _replace_sandbox(snapshot: Snapshot, pod: Pod) -> Plan:
+def _replace_sandbox(snapshot: PodSnapshot, pod: Pod) -> SyncPlan:
     runtime = snapshot.runtime
-    if left := alive(runtime):
+    if left := live_containers(runtime):
         message = "Pod sandbox changed, it will be killed and re-created."
-        return Plan(tuple(_kill(pod, record, message) for record in left))
+        return SyncPlan(tuple(_kill_action(pod, record, message) for record in left))
     failure = snapshot.failures.get("")
     if failure is not None and snapshot.now < failure.retry_at:
-        return Plan(wake_at=failure.retry_at)
+        return SyncPlan(wake_at=failure.retry_at)
     attempt = runtime.sandbox.attempt + 1 if runtime.sandbox is not None else 0
-    return Plan((*_stops(snapshot), RunSandbox(attempt)))
+    return SyncPlan((*_stop_sandbox_actions(snapshot), RunSandbox(attempt)))
 
 
-def _kill(
+def _kill_action(
     pod: Pod, record: ContainerRecord, message: str, probe: Probe | None = None
 ) -> KillContainer:
     """Return the action that kills one container while its pod keeps running.
@@ -134,43 +143,53 @@ def _kill(
     )
 
 
-def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
-    if old := [r for r in alive(snapshot.runtime) if superseded(pod, snapshot.runtime, r)]:
-        return Plan(tuple(KillContainer(r.id, r.name, 0, "Restarting all containers") for r in old))
-    steps = [_init_step(snapshot, pod, sandbox)]
-    steps += [_ephemeral_step(snapshot, pod, sandbox, c) for c in pod.spec.ephemeral_containers]
-    if initialized(pod, snapshot.runtime, snapshot.started):
-        apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot, c)]
-        steps += [_container_step(snapshot, pod, sandbox, c, init=False) for c in apps]
-    steps.append(resize_step(snapshot, pod))
+def _plan_running_pod(snapshot: PodSnapshot, pod: Pod, sandbox: Sandbox) -> SyncPlan:
+    if old := [
+        r
+        for r in live_containers(snapshot.runtime)
+        if predates_restart_all(pod, snapshot.runtime, r)
+    ]:
+        return SyncPlan(
+            tuple(KillContainer(r.id, r.name, 0, "Restarting all containers") for r in old)
+        )
+    steps = [_plan_init_containers(snapshot, pod, sandbox)]
+    steps += [
+        _plan_ephemeral_container(snapshot, pod, sandbox, c) for c in pod.spec.ephemeral_containers
+    ]
+    if is_initialized(pod, snapshot.runtime, snapshot.started):
+        apps = [c for c in pod.spec.containers if not has_ended_permanently(pod, snapshot, c)]
+        steps += [_plan_container(snapshot, pod, sandbox, c, init=False) for c in apps]
+    steps.append(plan_resize(snapshot, pod))
     wakes = [s.wake_at for s in steps if s.wake_at is not None]
-    return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
+    return SyncPlan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
 
 
-def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
+def _plan_init_containers(snapshot: PodSnapshot, pod: Pod, sandbox: Sandbox) -> SyncPlan:
     """Plan the restart of sidecars that have ended, and the start of the next init container."""
-    steps: list[Plan] = []
-    past = initialized(pod, snapshot.runtime, snapshot.started)
+    steps: list[SyncPlan] = []
+    past = is_initialized(pod, snapshot.runtime, snapshot.started)
     for container in pod.spec.init_containers:
-        done = init_done(pod, container, snapshot.runtime, sandbox, snapshot.started)
-        if container.sidecar or not (done or past):
-            steps.append(_container_step(snapshot, pod, sandbox, container, init=True))
+        done = is_init_done(pod, container, snapshot.runtime, sandbox, snapshot.started)
+        if container.is_sidecar or not (done or past):
+            steps.append(_plan_container(snapshot, pod, sandbox, container, init=True))
         if not (done or past):
             break
     wakes = [s.wake_at for s in steps if s.wake_at is not None]
-    return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
+    return SyncPlan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
 
 
-def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container) -> Plan:
+def _plan_ephemeral_container(
+    snapshot: PodSnapshot, pod: Pod, sandbox: Sandbox, container: Container
+) -> SyncPlan:
     """Plan the start of an ephemeral container, which is never restarted or waited for."""
-    record = newest(snapshot.runtime, container.name)
+    record = latest_attempt(snapshot.runtime, container.name)
     if record is not None and record.state is not ContainerState.CREATED:
-        return Plan()
+        return SyncPlan()
     target = container.target_container_name
-    if record is None and target and not _runs(newest(snapshot.runtime, target)):
-        return Plan()  # the debugger needs the target's processes
-    plan = _container_step(snapshot, pod, sandbox, container, init=False)
-    aimed = newest(snapshot.runtime, target) if target else None
+    if record is None and target and not _is_running(latest_attempt(snapshot.runtime, target)):
+        return SyncPlan()  # the debugger needs the target's processes
+    plan = _plan_container(snapshot, pod, sandbox, container, init=False)
+    aimed = latest_attempt(snapshot.runtime, target) if target else None
     if aimed is None:
         return plan
     actions = [
@@ -179,66 +198,76 @@ def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: C
     return replace(plan, actions=tuple(actions))
 
 
-def _runs(record: ContainerRecord | None) -> bool:
+def _is_running(record: ContainerRecord | None) -> bool:
     return record is not None and record.state is ContainerState.RUNNING
 
 
-def _container_step(
-    snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
-) -> Plan:
+def _plan_container(
+    snapshot: PodSnapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
+) -> SyncPlan:
     """Plan the next step for one container: start it, kill it, or wait for its back-off."""
-    name, round_ = container.name, current_round(pod, snapshot.runtime)
-    record = newest(snapshot.runtime, name)
+    name, round_ = container.name, restart_all_count(pod, snapshot.runtime)
+    record = latest_attempt(snapshot.runtime, name)
     if record is not None and record.sandbox_id == sandbox.id:
         match record.state:
             case ContainerState.RUNNING | ContainerState.UNKNOWN:
-                message = _why_killed(snapshot, container, record, init=init)
+                message = _kill_reason(snapshot, container, record, init=init)
                 probe = _failed_probe(snapshot, container, record)
-                return Plan((_kill(pod, record, message, probe),) if message else ())
+                return SyncPlan((_kill_action(pod, record, message, probe),) if message else ())
             case ContainerState.CREATED:  # an agent died between create and start
                 again = StartContainer(name, record.attempt, record.backoff_s, init, round=round_)
-                return Plan((RemoveContainer(record.id, name, record.attempt), again))
+                return SyncPlan((RemoveContainer(record.id, name, record.attempt), again))
             case ContainerState.EXITED:
                 pass
     # A container that is replaced has not crashed: neither it nor its successor waits.
-    crashed = record if record is not None and not changed(container, record) else None
-    if crashed is not None and crashed.round < round_ and not rule_action(container, crashed):
+    crashed = record if record is not None and not needs_replacement(container, record) else None
+    if (
+        crashed is not None
+        and crashed.restart_all_count < round_
+        and not restart_rule_action(container, crashed)
+    ):
         crashed = None
-    if crashed is not None and _resized(snapshot, pod, container, crashed):
+    if crashed is not None and _gets_new_resources(snapshot, pod, container, crashed):
         crashed = None
     not_before = restart_at(crashed, snapshot) if crashed is not None else 0.0
     failure = snapshot.failures.get(name)
     if failure is not None:
         not_before = max(not_before, failure.retry_at)
     if snapshot.now < not_before:
-        return Plan(wake_at=not_before)
+        return SyncPlan(wake_at=not_before)
     attempt = record.attempt + 1 if record is not None else _first_attempt(pod, name)
-    return Plan((StartContainer(name, attempt, next_backoff_s(crashed), init, round=round_),))
+    return SyncPlan((StartContainer(name, attempt, next_backoff_s(crashed), init, round=round_),))
 
 
-def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
+def _gets_new_resources(
+    snapshot: PodSnapshot, pod: Pod, container: Container, record: ContainerRecord
+) -> bool:
     """Tell whether the container's next run gets new resources, as after an OOM kill."""
-    if pod_level_granted(snapshot, pod, record):
+    if is_pod_resize_granted(snapshot, pod, record):
         return True
-    had = actual(pod, record, snapshot.applied)
-    return not (had is None or same(had, container.resources) or resize_pending(snapshot, pod)[0])
+    had = actual_resources(pod, record, snapshot.applied)
+    return not (
+        had is None
+        or same_cpu_and_memory(had, container.resources)
+        or resize_pending_reason(snapshot, pod)[0]
+    )
 
 
-def _why_killed(
-    snapshot: Snapshot, container: Container, record: ContainerRecord, *, init: bool
+def _kill_reason(
+    snapshot: PodSnapshot, container: Container, record: ContainerRecord, *, init: bool
 ) -> str:
     """Return why a container is killed and started anew, "" if it is left alone."""
     if record.state is ContainerState.UNKNOWN:
         return f"Container {record.name} is in unknown state, try killing it before restart"
     if record.id in snapshot.unhealthy:
         return snapshot.unhealthy[record.id]
-    if changed(container, record) and (container.sidecar or not init):
+    if needs_replacement(container, record) and (container.is_sidecar or not init):
         return f"Container {record.name} definition changed, will be restarted"
     return ""
 
 
 def _failed_probe(
-    snapshot: Snapshot, container: Container, record: ContainerRecord
+    snapshot: PodSnapshot, container: Container, record: ContainerRecord
 ) -> Probe | None:
     if record.id not in snapshot.unhealthy:
         return None
@@ -255,7 +284,7 @@ def _first_attempt(pod: Pod, name: str) -> int:
     return 0 if ran is None or not ran.container_id else ran.restart_count + 1
 
 
-def _garbage(runtime: RuntimePod) -> Iterator[Action]:
+def _garbage_collection_actions(runtime: RuntimePod) -> Iterator[Action]:
     """Yield the actions that remove old dead containers and unused old sandboxes.
 
     The last two runs of each container are kept, for `kubectl logs --previous`.
@@ -264,7 +293,7 @@ def _garbage(runtime: RuntimePod) -> Iterator[Action]:
     homes: set[str] = set()
     for record in runtime.containers:
         kept[record.name] = kept.get(record.name, 0) + 1
-        if kept[record.name] <= 2 or not ended(record):
+        if kept[record.name] <= 2 or not has_exited(record):
             homes.add(record.sandbox_id)
         else:
             yield RemoveContainer(record.id, record.name, record.attempt)

@@ -13,7 +13,7 @@ The end time of a deleted pod is its `deletionTimestamp`, so a restarted agent k
 import math
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import KillContainer, Snapshot
+from wherry.agent.pod.lifecycle.plan import KillContainer, PodSnapshot
 from wherry.agent.runtime.config import GRACE_ANNOTATION
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
 from wherry.api.times import parse_time
@@ -22,18 +22,18 @@ LEAST_GRACE_S: Final = 2.0
 """Every container has this long between SIGTERM and SIGKILL, as under the kubelet."""
 
 
-def alive(runtime: RuntimePod) -> list[ContainerRecord]:
+def live_containers(runtime: RuntimePod) -> list[ContainerRecord]:
     """Return the pod's containers that are running or in an unknown state."""
     states = (ContainerState.RUNNING, ContainerState.UNKNOWN)
     return [c for c in runtime.containers if c.state in states]
 
 
-def next_kills(snapshot: Snapshot) -> tuple[KillContainer, ...]:
+def next_kills(snapshot: PodSnapshot) -> tuple[KillContainer, ...]:
     """Return the kill actions that are due now for a terminating pod, to run in parallel."""
-    records = alive(snapshot.runtime)
+    records = live_containers(snapshot.runtime)
     if not records:
         return ()
-    left_s = float(max(math.ceil(_end_time(snapshot, records[0]) - snapshot.now), 0))
+    left_s = float(max(math.ceil(_kill_deadline(snapshot, records[0]) - snapshot.now), 0))
     pod = snapshot.pod or snapshot.last_seen
     sidecars = [c.name for c in pod.spec.sidecars] if pod is not None else []
     due = [r for r in records if r.name not in sidecars]
@@ -44,7 +44,7 @@ def next_kills(snapshot: Snapshot) -> tuple[KillContainer, ...]:
     return tuple(KillContainer(r.id, r.name, left_s, f"Stopping container {r.name}") for r in due)
 
 
-def _end_time(snapshot: Snapshot, record: ContainerRecord) -> float:
+def _kill_deadline(snapshot: PodSnapshot, record: ContainerRecord) -> float:
     since = snapshot.now if snapshot.ending_since is None else snapshot.ending_since
     pod, rejection = snapshot.pod or snapshot.last_seen, snapshot.rejection
     if pod is None:

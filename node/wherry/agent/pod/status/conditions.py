@@ -3,14 +3,14 @@
 from collections.abc import Iterable
 from typing import Any, Final
 
-from wherry.agent.pod.lifecycle.plan import Snapshot
+from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.pod.lifecycle.resize import resize_conditions
-from wherry.agent.pod.lifecycle.restart import can_restart_all, superseded
+from wherry.agent.pod.lifecycle.restart import can_restart_all, predates_restart_all
 from wherry.agent.pod.lifecycle.state import (
-    initialized,
+    is_initialized,
     usable_sandbox,
 )
-from wherry.agent.pod.lifecycle.termination import alive
+from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.spec.views import Pod
 from wherry.api import Json
 from wherry.api.conditions import transition_time
@@ -29,24 +29,26 @@ OURS: Final = (
 
 
 def render_conditions(
-    pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json], apps: list[Json]
+    pod: Pod, snapshot: PodSnapshot, phase: str, inits: list[Json], apps: list[Json]
 ) -> list[Json]:
     """Return the pod conditions that the agent owns, followed by those of other writers.
 
     `inits` and `apps` are the rendered statuses of the init and app containers.
     """
     sandboxed = usable_sandbox(pod, snapshot.runtime) is not None
-    serving = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if c.sidecar] + apps
+    serving = [
+        s for s, c in zip(inits, pod.spec.init_containers, strict=True) if c.is_sidecar
+    ] + apps
     wanted = [
         ("PodReadyToStartContainers", sandboxed, "", ""),
-        ("Initialized", *_initialized(pod, snapshot, phase, inits)),
-        ("Ready", *_ready(pod, phase, serving)),
-        ("ContainersReady", *_containers_ready(phase, serving)),
+        ("Initialized", *_initialized_condition(pod, snapshot, phase, inits)),
+        ("Ready", *_ready_condition(pod, phase, serving)),
+        ("ContainersReady", *_containers_ready_condition(phase, serving)),
         ("PodScheduled", True, "", ""),
     ]
     wanted += resize_conditions(pod, snapshot)
     if can_restart_all(pod):
-        wanted.append(("AllContainersRestarting", *_restarting(pod, snapshot)))
+        wanted.append(("AllContainersRestarting", *_restarting_condition(pod, snapshot)))
     if snapshot.rejection is not None and snapshot.rejection.disruption:
         wanted.append(
             ("DisruptionTarget", True, "TerminationByKubelet", snapshot.rejection.message)
@@ -69,10 +71,10 @@ def render_conditions(
             condition["message"] = message
         result.append(condition)
     own = {*OURS, *(c["type"] for c in result)}
-    return result + [_foreign(c) for c in pod.status.conditions if c.type not in own]
+    return result + [_foreign_condition_json(c) for c in pod.status.conditions if c.type not in own]
 
 
-def _foreign(condition: Any) -> Json:
+def _foreign_condition_json(condition: Any) -> Json:
     fields = {
         "type": condition.type,
         "status": condition.status,
@@ -93,37 +95,50 @@ def was_initialized(pod: Pod) -> bool:
     return any(c.type == "Initialized" and c.status == "True" for c in pod.status.conditions)
 
 
-def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) -> Verdict:
+def _initialized_condition(
+    pod: Pod, snapshot: PodSnapshot, phase: str, inits: list[Json]
+) -> Verdict:
     if phase == "Succeeded":
         return True, "PodCompleted", ""
-    if initialized(pod, snapshot.runtime, snapshot.started):
+    if is_initialized(pod, snapshot.runtime, snapshot.started):
         return True, "", ""
     if was_initialized(pod):
         return True, "", ""  # also while init containers run again
     both = zip(inits, pod.spec.init_containers, strict=True)
-    names = [s["name"] for s, c in both if not s["started" if c.sidecar else "ready"]]
-    return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"
+    names = [s["name"] for s, c in both if not s["started" if c.is_sidecar else "ready"]]
+    return (
+        False,
+        "ContainersNotInitialized",
+        f"containers with incomplete status: {_format_go_list(names)}",
+    )
 
 
-def _restarting(pod: Pod, snapshot: Snapshot) -> Verdict:
-    if any(superseded(pod, snapshot.runtime, record) for record in alive(snapshot.runtime)):
+def _restarting_condition(pod: Pod, snapshot: PodSnapshot) -> Verdict:
+    if any(
+        predates_restart_all(pod, snapshot.runtime, record)
+        for record in live_containers(snapshot.runtime)
+    ):
         return True, "RestartAllContainersStarted", "container exited with restart policy rule"
     return False, "", ""
 
 
-def _containers_ready(phase: str, apps: list[Json]) -> Verdict:
+def _containers_ready_condition(phase: str, apps: list[Json]) -> Verdict:
     if phase == "Succeeded":
         return False, "PodCompleted", ""
     if phase == "Failed":
         return False, "PodFailed", ""
     unready = [s["name"] for s in apps if not s["ready"]]
     if unready:
-        return False, "ContainersNotReady", f"containers with unready status: {_go(unready)}"
+        return (
+            False,
+            "ContainersNotReady",
+            f"containers with unready status: {_format_go_list(unready)}",
+        )
     return True, "", ""
 
 
-def _ready(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
-    holds, reason, message = _containers_ready(phase, apps)
+def _ready_condition(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
+    holds, reason, message = _containers_ready_condition(phase, apps)
     if not holds:
         return holds, reason, message
     conditions = {c.type: c.status for c in pod.status.conditions}
@@ -143,6 +158,6 @@ def _ready(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
     return False, "ReadinessGatesNotReady", ", ".join(parts)
 
 
-def _go(names: Iterable[str]) -> str:
+def _format_go_list(names: Iterable[str]) -> str:
     """Format a list as Go's %v does, as in the kubelet's messages."""
     return f"[{' '.join(names)}]"

@@ -10,18 +10,23 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Snapshot
+from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.pod.lifecycle.resize import pod_level_fields, resource_fields
-from wherry.agent.pod.lifecycle.restart import current_round, restart_at, superseded, will_restart
+from wherry.agent.pod.lifecycle.restart import (
+    predates_restart_all,
+    restart_all_count,
+    restart_at,
+    will_restart,
+)
 from wherry.agent.pod.lifecycle.state import (
-    changed,
-    ended_for_good,
-    ending,
-    initialized,
+    has_ended_permanently,
+    is_initialized,
+    needs_replacement,
+    termination_reason,
     usable_sandbox,
 )
 from wherry.agent.pod.status.conditions import render_conditions, was_initialized
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, newest
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, latest_attempt
 from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import Container, ContainerStatus, Pod
 from wherry.agent.storage.runtime_mounts import mount_statuses
@@ -33,8 +38,8 @@ LOST_EXIT_CODE: Final = 137
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
-    """The inputs to a pod's status that the `Snapshot` lacks, such as probe results.
+class StatusInputs:
+    """The inputs to a pod's status that the `PodSnapshot` lacks, such as probe results.
 
     `ready`: ids of running containers whose readiness probe passes, or that have none.
     `messages`: termination messages by container id. `runtime_name`: prefix of container ids.
@@ -48,13 +53,15 @@ class Observed:
     settled: bool = False
 
 
-def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
+def render_status(pod: Pod, snapshot: PodSnapshot, observed: StatusInputs) -> Json:
     """Return the pod's status as JSON."""
-    inits = _statuses(pod.spec.init_containers, pod, snapshot, observed, init=True)
-    apps = _statuses(pod.spec.containers, pod, snapshot, observed)
-    ephemeral = _statuses(pod.spec.ephemeral_containers, pod, snapshot, observed, ephemeral=True)
+    inits = _container_statuses(pod.spec.init_containers, pod, snapshot, observed, init=True)
+    apps = _container_statuses(pod.spec.containers, pod, snapshot, observed)
+    ephemeral = _container_statuses(
+        pod.spec.ephemeral_containers, pod, snapshot, observed, ephemeral=True
+    )
     phase = _phase(pod, snapshot, inits, apps, settled=observed.settled)
-    why = ending(snapshot) if phase == "Failed" else None
+    why = termination_reason(snapshot) if phase == "Failed" else None
     pod_ips = _pod_ips(pod, snapshot, observed)
     began = min((s.created_at for s in snapshot.runtime.sandboxes), default=snapshot.now)
     status: Json = {
@@ -84,7 +91,7 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
     return status
 
 
-def _pod_ips(pod: Pod, snapshot: Snapshot, observed: Observed) -> tuple[str, ...]:
+def _pod_ips(pod: Pod, snapshot: PodSnapshot, observed: StatusInputs) -> tuple[str, ...]:
     if pod.spec.host_network:
         return observed.host_ips
     sandbox = usable_sandbox(pod, snapshot.runtime)
@@ -99,24 +106,24 @@ def _pod_ips(pod: Pod, snapshot: Snapshot, observed: Observed) -> tuple[str, ...
 
 
 @dataclass(frozen=True, slots=True)
-class _Subject:
+class _ContainerContext:
     """A container with all the inputs needed to render its `ContainerStatus`."""
 
     container: Container
     init: bool
     ephemeral: bool
     pod: Pod
-    snapshot: Snapshot
-    observed: Observed
+    snapshot: PodSnapshot
+    observed: StatusInputs
     record: ContainerRecord | None
     before: ContainerStatus | None
 
 
-def _statuses(
+def _container_statuses(
     containers: Iterable[Container],
     pod: Pod,
-    snapshot: Snapshot,
-    observed: Observed,
+    snapshot: PodSnapshot,
+    observed: StatusInputs,
     *,
     init: bool = False,
     ephemeral: bool = False,
@@ -124,20 +131,22 @@ def _statuses(
     result = []
     for container in containers:
         record, before = (
-            newest(snapshot.runtime, container.name),
+            latest_attempt(snapshot.runtime, container.name),
             pod.container_status(container.name),
         )
-        subject = _Subject(container, init, ephemeral, pod, snapshot, observed, record, before)
-        result.append(_status(subject))
+        subject = _ContainerContext(
+            container, init, ephemeral, pod, snapshot, observed, record, before
+        )
+        result.append(_container_status(subject))
     return result
 
 
-def _status(of: _Subject) -> Json:
+def _container_status(of: _ContainerContext) -> Json:
     record, before, container = of.record, of.before, of.container
-    state = _state(of)
+    state = _container_state(of)
     started = "running" in state and record is not None and record.id in of.snapshot.started
     ready = started and record is not None and record.id in of.observed.ready
-    if of.init and not container.sidecar:
+    if of.init and not container.is_sidecar:
         ready = state.get("terminated", {}).get("exitCode") == 0
         started = "running" in state
     if of.ephemeral:
@@ -149,7 +158,7 @@ def _status(of: _Subject) -> Json:
         "ready": ready,
         **mount_statuses(container, record),
         "restartCount": record.attempt if record else (before.restart_count if before else 0),
-        "image": _image(container, record),
+        "image": _reported_image(container, record),
         "imageID": record.image_ref if record else "",
         **({} if of.ephemeral else {"started": started}),
     }
@@ -163,53 +172,56 @@ def _status(of: _Subject) -> Json:
     return status if of.ephemeral else status | resource_fields(of.pod, container, of.snapshot)
 
 
-def _image(container: Container, record: ContainerRecord | None) -> str:
+def _reported_image(container: Container, record: ContainerRecord | None) -> str:
     if record is None or not record.image or record.image.startswith("sha256:"):
         return container.image
     return record.image
 
 
-def _state(of: _Subject) -> Json:
+def _container_state(of: _ContainerContext) -> Json:
     record = of.record
     if record is not None and record.state is ContainerState.RUNNING:
         return {"running": {"startedAt": format_time(record.started_at)}}
     if record is not None and record.state is ContainerState.EXITED:
         return _ended_state(of, record)
-    removed = record is None and of.init and not of.container.sidecar
-    if removed and initialized(of.pod, of.snapshot.runtime, of.snapshot.started):
-        return _completed(of.before)
+    removed = record is None and of.init and not of.container.is_sidecar
+    if removed and is_initialized(of.pod, of.snapshot.runtime, of.snapshot.started):
+        return _completed_state(of.before)
     # A new agent stops a finished pod's sandbox once more, so the pod is not settled at first.
     finished = of.pod.status.phase in ("Succeeded", "Failed")
-    if (of.observed.settled or finished) and _had_its_turn(of):
-        return _lost(of.before)
-    return {"waiting": _waiting(of)}
+    if (of.observed.settled or finished) and _may_have_run(of):
+        return _lost_container_state(of.before)
+    return {"waiting": _waiting_state(of)}
 
 
-def _had_its_turn(of: _Subject) -> bool:
+def _may_have_run(of: _ContainerContext) -> bool:
     """Tell whether a container may have run, which it has not if an earlier init one failed."""
     return (
         of.container in of.pod.spec.init_containers[:1]
         or (of.before is not None and "waiting" not in of.before.state)
-        or initialized(of.pod, of.snapshot.runtime, of.snapshot.started)
+        or is_initialized(of.pod, of.snapshot.runtime, of.snapshot.started)
         or was_initialized(of.pod)  # its sidecars have stopped since
     )
 
 
-def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
+def _ended_state(of: _ContainerContext, record: ContainerRecord) -> Json:
     runtime = of.snapshot.runtime
-    if not ended_for_good(of.pod, of.snapshot, of.container) and ending(of.snapshot) is None:
+    if (
+        not has_ended_permanently(of.pod, of.snapshot, of.container)
+        and termination_reason(of.snapshot) is None
+    ):
         if restart_at(record, of.snapshot) > of.snapshot.now:
             message = crash_loop_message(of.container.name, of.pod, record.backoff_s)
             return {"waiting": {"reason": "CrashLoopBackOff", "message": message}}
-        replaced = changed(of.container, record) and not will_restart(of.pod, record)
+        replaced = needs_replacement(of.container, record) and not will_restart(of.pod, record)
         if replaced or of.container.name in of.snapshot.failures:
-            return {"waiting": _waiting(of)}
-        if superseded(of.pod, runtime, record):
+            return {"waiting": _waiting_state(of)}
+        if predates_restart_all(of.pod, runtime, record):
             return {"waiting": {"reason": "RestartingAllContainers"}}
-    return {"terminated": terminated(record, of.observed)}
+    return {"terminated": terminated_state(record, of.observed)}
 
 
-def _waiting(of: _Subject) -> Json:
+def _waiting_state(of: _ContainerContext) -> Json:
     failure = of.snapshot.failures.get(of.container.name)
     if failure is not None and not of.pod.metadata.deleting:
         named = {"reason": failure.reason, "message": failure.message}
@@ -217,7 +229,7 @@ def _waiting(of: _Subject) -> Json:
     return {"reason": "PodInitializing" if of.pod.spec.init_containers else "ContainerCreating"}
 
 
-def _completed(before: ContainerStatus | None) -> Json:
+def _completed_state(before: ContainerStatus | None) -> Json:
     """Return the Completed state for an init container that the runtime no longer has.
 
     It was removed after the app containers started. A successful state in `before` is kept.
@@ -229,7 +241,7 @@ def _completed(before: ContainerStatus | None) -> Json:
     }
 
 
-def _lost(before: ContainerStatus | None) -> Json:
+def _lost_container_state(before: ContainerStatus | None) -> Json:
     """Return the `terminated` state for a missing container of a pod that has ended.
 
     The one in `before` is kept; otherwise the reason is ContainerStatusUnknown.
@@ -254,7 +266,7 @@ def crash_loop_message(name: str, pod: Pod, backoff_s: float) -> str:
     return f"back-off {delay} restarting failed container={name} pod={pod.full_name}"
 
 
-def terminated(record: ContainerRecord, observed: Observed) -> Json:
+def terminated_state(record: ContainerRecord, observed: StatusInputs) -> Json:
     """Return the `state.terminated` JSON of a container that has exited."""
     state: Json = {
         "exitCode": record.exit_code,
@@ -269,13 +281,13 @@ def terminated(record: ContainerRecord, observed: Observed) -> Json:
     return state
 
 
-def _last_state(of: _Subject, state: Json) -> Json:
+def _last_state(of: _ContainerContext, state: Json) -> Json:
     attempts = of.snapshot.runtime.attempts(of.container.name)
     dead = [r for r in attempts if r.state is ContainerState.EXITED]
     current = state.get("terminated", {}).get("containerID")
     for record in dead:
         if f"{of.observed.runtime_name}://{record.id}" != current:
-            return {"terminated": terminated(record, of.observed)}
+            return {"terminated": terminated_state(record, of.observed)}
     return of.before.last_state if of.before is not None and not dead else {}
 
 
@@ -283,18 +295,18 @@ def _last_state(of: _Subject, state: Json) -> Json:
 
 
 def _phase(
-    pod: Pod, snapshot: Snapshot, inits: list[Json], apps: list[Json], *, settled: bool
+    pod: Pod, snapshot: PodSnapshot, inits: list[Json], apps: list[Json], *, settled: bool
 ) -> str:
     if pod.status.phase in ("Succeeded", "Failed"):
         return pod.status.phase
-    why = ending(snapshot)
+    why = termination_reason(snapshot)
     if why is not None and settled:
         succeeded = all(s["state"].get("terminated", {}).get("exitCode") == 0 for s in apps)
         return "Succeeded" if succeeded and not why.reason else "Failed"
-    if pod.status.phase == "Running" and current_round(pod, snapshot.runtime):
+    if pod.status.phase == "Running" and restart_all_count(pod, snapshot.runtime):
         return "Running"
-    plain = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if not c.sidecar]
-    if why is None and not initialized(pod, snapshot.runtime, snapshot.started):
+    plain = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if not c.is_sidecar]
+    if why is None and not is_initialized(pod, snapshot.runtime, snapshot.started):
         return "Pending"
     if any("waiting" in s["state"] and not s["lastState"] for s in (*plain, *apps)):
         return "Pending"

@@ -10,10 +10,10 @@ from typing import Final
 import msgspec
 from prometheus_client import Counter
 
-from wherry.agent.pod.actions import NodeServices
-from wherry.agent.pod.lifecycle.plan import Plan, Snapshot
+from wherry.agent.pod.actions import NodeDependencies
+from wherry.agent.pod.lifecycle.plan import PodSnapshot, SyncPlan
 from wherry.agent.pod.status.conditions import OURS
-from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.probe.prober import Prober
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
@@ -33,7 +33,7 @@ class PodReporter:
     """
 
     def __init__(
-        self, ref: PodRef, node: NodeServices, prober: Prober, conflicted: Callable[[], None]
+        self, ref: PodRef, node: NodeDependencies, prober: Prober, conflicted: Callable[[], None]
     ) -> None:
         self._ref = ref
         self._node = node
@@ -43,13 +43,13 @@ class PodReporter:
         self._messages: dict[str, str] = {}
         self._began = node.clock.now()
 
-    def seen(self, pod: Pod) -> None:
+    def observe_conditions(self, pod: Pod) -> None:
         """Pass the pod's conditions from the API to the writer, which repairs overwritten ones."""
         ours = {c.type: c.status for c in pod.status.conditions if c.type in OURS}
         revision = int(pod.metadata.resource_version or 0)
-        self._node.statuses.seen(self._ref.uid, revision, ours)
+        self._node.statuses.repair_conditions(self._ref.uid, revision, ours)
 
-    def current(self, pod: Pod) -> Pod:
+    def with_reported_status(self, pod: Pod) -> Pod:
         """Return `pod` with the status reported last and the conditions of other writers."""
         if self._own is None:
             return pod
@@ -58,30 +58,30 @@ class PodReporter:
         status = msgspec.structs.replace(self._own, conditions=[*ours, *foreign])
         return msgspec.structs.replace(pod, status=status)
 
-    async def report(self, snapshot: Snapshot, pod: Pod, plan: Plan) -> None:
+    async def report(self, snapshot: PodSnapshot, pod: Pod, plan: SyncPlan) -> None:
         """Render the status, and pass it to the `StatusWriter`."""
-        await self._read_messages(pod, snapshot.runtime)
-        observed = Observed(
+        await self._read_termination_messages(pod, snapshot.runtime)
+        observed = StatusInputs(
             host_ips=self._node.host_ips,
             runtime_name=self._node.runtime_name,
-            ready=self._prober.ready,
+            ready=self._prober.ready_container_ids,
             messages=self._messages,
             settled=plan.settled,
         )
         status = render_status(pod, snapshot, observed)
         self._own = msgspec.convert(status, PodStatus)
         guarded = pod.spec.readiness_gates or any(c.type not in OURS for c in pod.status.conditions)
-        self._node.statuses.set(
+        self._node.statuses.queue_status(
             self._ref,
             status,
             revision=pod.metadata.resource_version if guarded else "",
             remove=plan.settled and pod.metadata.deleting,
             starting=bool(plan.actions) and status["phase"] == "Pending",
-            static=pod.static,
+            static=pod.is_static,
             conflicted=self._conflicted,
         )
 
-    async def _read_messages(self, pod: Pod, runtime: RuntimePod) -> None:
+    async def _read_termination_messages(self, pod: Pod, runtime: RuntimePod) -> None:
         """Read each exited container's termination message once, and count the exit in a metric."""
         for record in runtime.containers:
             if record.state is ContainerState.EXITED and record.id not in self._messages:

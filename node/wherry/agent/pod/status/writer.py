@@ -24,7 +24,7 @@ from wherry.api.errors import (
     NotFoundError,
     StatusError,
     UnavailableError,
-    is_of_another,
+    is_uid_mismatch,
 )
 from wherry.api.kinds import POD
 from wherry.api.objects import Decoder, Meta
@@ -39,7 +39,7 @@ _STARTING_S: Final = 2.0
 
 
 @dataclass(slots=True)
-class _Entry:
+class _PendingStatus:
     pod: PodRef
     status: dict[str, Any]
     revision: str
@@ -66,10 +66,10 @@ class StatusWriter:
         self._api = api
         self._gather_s = gather_s
         self._queue = WorkQueue(rng, most_delay_s=MAX_RETRY_S)
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _PendingStatus] = {}
         self._mirrors: dict[str, str] = {}
 
-    def set(
+    def queue_status(
         self,
         pod: PodRef,
         status: dict[str, Any],
@@ -95,7 +95,7 @@ class StatusWriter:
             self._mirrors.setdefault(pod.uid, "")
         entry = self._entries.get(pod.uid)
         if entry is None:
-            entry = self._entries[pod.uid] = _Entry(pod, status, revision, conflicted)
+            entry = self._entries[pod.uid] = _PendingStatus(pod, status, revision, conflicted)
         elif entry.status == status and entry.remove == remove and entry.written:
             return
         entry.status, entry.revision, entry.remove = status, revision, remove
@@ -104,13 +104,13 @@ class StatusWriter:
             wait_s = _STARTING_S + -asyncio.get_running_loop().time() % 1
         self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
 
-    def mirror(self, uid: str, mirror_uid: str) -> None:
+    def set_mirror_uid(self, uid: str, mirror_uid: str) -> None:
         """Direct the status of static pod `uid` to the mirror pod `mirror_uid` from now on."""
         if self._mirrors.get(uid) != mirror_uid:
             self._mirrors[uid] = mirror_uid
             self._queue.add(uid)
 
-    def seen(self, uid: str, revision: int, conditions: Mapping[str, str]) -> None:
+    def repair_conditions(self, uid: str, revision: int, conditions: Mapping[str, str]) -> None:
         """Compare the stored conditions with the written ones, and write again if they differ.
 
         Args:
@@ -135,9 +135,9 @@ class StatusWriter:
         """Write the queued pod statuses to the API server, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for _ in range(self._writers):
-                tasks.create_task(self._work())
+                tasks.create_task(self._run_worker())
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         while True:
             uid = await self._queue.get()
             entry = self._entries.get(uid)
@@ -155,12 +155,12 @@ class StatusWriter:
             finally:
                 self._queue.done(uid)
 
-    async def _write(self, entry: _Entry) -> None:
+    async def _write(self, entry: _PendingStatus) -> None:
         pod, status, remove = entry.pod, entry.status, entry.remove
         uid = self._mirrors.get(pod.uid, pod.uid)
         body = orjson.dumps((uid, status))
         try:
-            if remove and await self._is_restored(pod):
+            if remove and await self._is_deletion_undone(pod):
                 return
             if uid and body != entry.written:
                 meta = {"uid": uid}
@@ -177,13 +177,13 @@ class StatusWriter:
             if uid == pod.uid:  # a mirror pod is made again
                 self.forget(uid)
         except (ConflictError, InvalidError) as error:
-            if isinstance(error, InvalidError) and not is_of_another(error):
+            if isinstance(error, InvalidError) and not is_uid_mismatch(error):
                 raise
             log.info("status of pod %s/%s: %s", pod.namespace, pod.name, error)
             entry.written = b""
             entry.conflicted()
 
-    async def _is_restored(self, pod: PodRef) -> bool:
+    async def _is_deletion_undone(self, pod: PodRef) -> bool:
         """Ask the API server whether a restore has undone the pod's deletion.
 
         The watch may show that only later, and neither the last status nor the removal can be undone.

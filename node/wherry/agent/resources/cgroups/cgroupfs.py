@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from wherry.agent.resources.cgroups.systemd import Call, Slices, SystemdError
+from wherry.agent.resources.cgroups.systemd import Call, SystemdError, SystemdSlices
 from wherry.agent.resources.cgroups.values import PERIOD_US, PodCgroup, cpu_weight
 from wherry.agent.resources.machine import read_text
 
@@ -55,7 +55,7 @@ class LinuxCgroups:
         self._base = base
         self._unified = (base / "cgroup.controllers").exists()
         self._tops = [str(top) for top in ([base] if self._unified else base.glob("*"))]
-        self._slices = Slices(unified=self._unified, call=call)
+        self._slices = SystemdSlices(unified=self._unified, call=call)
         self._made: dict[str, PodCgroup] = {}
         self._complained: set[str] = set()
         self._failure = ""  # of the last operation that failed
@@ -77,7 +77,7 @@ class LinuxCgroups:
     def _limit_hugepages(self, cgroup: PodCgroup) -> None:
         """Write the cgroup's hugetlb limits directly, even for a slice: systemd lacks them."""
         if self._unified:
-            path, file = self._make_v2(cgroup.path, "+hugetlb"), "max"
+            path, file = self._create_v2_directory(cgroup.path, "+hugetlb"), "max"
         else:
             path, file = self._base / "hugetlb" / cgroup.path.lstrip("/"), "limit_in_bytes"
             if (self._base / "hugetlb").is_dir():
@@ -89,7 +89,7 @@ class LinuxCgroups:
         """Create the slice by systemd, unless it exists with the same limits."""
         if self._made.get(cgroup.path) == cgroup and self._directories(cgroup.path):
             return
-        if self._attempt(lambda: self._slices.ensure(cgroup)):
+        if self._try_operation(lambda: self._slices.ensure(cgroup)):
             self._made[cgroup.path] = cgroup
         elif cgroup.cpu_quota_us or cgroup.memory_limit_bytes or cgroup.pids:
             self._unset = self._failure
@@ -105,7 +105,7 @@ class LinuxCgroups:
         self._set_limit(memory / "memory.limit_in_bytes", cgroup.memory_limit_bytes, "-1")
         self._set_limit(self._base / "pids" / relative / "pids.max", cgroup.pids)
 
-    def _make_v2(self, cgroup: str, controllers: str) -> Path:
+    def _create_v2_directory(self, cgroup: str, controllers: str) -> Path:
         path = self._base
         for part in cgroup.strip("/").split("/"):
             self._write(path / "cgroup.subtree_control", controllers)
@@ -117,7 +117,7 @@ class LinuxCgroups:
         # A write that names a missing controller enables none. Raspberry Pi OS has no `memory`.
         there = read_text(f"{self._base}/cgroup.controllers").split()
         wanted = (f"+{name}" for name in ("cpu", "memory", "pids") if name in there)
-        path = self._make_v2(cgroup.path, " ".join(wanted))
+        path = self._create_v2_directory(cgroup.path, " ".join(wanted))
         self._set_limit(path / "pids.max", cgroup.pids)
         self._write(path / "cpu.weight", cpu_weight(cgroup.cpu_shares))
         quota = str(cgroup.cpu_quota_us) if cgroup.cpu_quota_us else "max"
@@ -131,13 +131,13 @@ class LinuxCgroups:
         if (
             directories
             and path.endswith(".slice")
-            and not self._attempt(lambda: self._slices.stop(path))
+            and not self._try_operation(lambda: self._slices.stop(path))
         ):
             return  # systemd is busy: the next sweep finds it again
         for top in directories:
             # Others remove cgroups as well: a directory that is gone is as good as removed.
             for directory, _, _ in os.walk(top, topdown=False):
-                self._attempt(Path(directory).rmdir, missing_ok=True)
+                self._try_operation(Path(directory).rmdir, missing_ok=True)
 
     def children(self, path: str) -> list[str]:
         """Return the paths of the direct child cgroups of `path`."""
@@ -165,31 +165,31 @@ class LinuxCgroups:
         return [Path(top + path) for top in self._tops if os.access(top + path, os.F_OK)]
 
     def _mkdir(self, path: Path) -> None:
-        self._attempt(lambda: path.mkdir(parents=True, exist_ok=True))
+        self._try_operation(lambda: path.mkdir(parents=True, exist_ok=True))
 
     def _set_limit(self, path: Path, limit: int, unlimited: str = "max") -> None:
         self._write(path, limit or unlimited, is_limit=limit > 0)
 
     def _write(self, path: Path, value: int | str, *, is_limit: bool = False) -> None:
-        if not self._attempt(lambda: path.write_text(str(value))) and is_limit:
+        if not self._try_operation(lambda: path.write_text(str(value))) and is_limit:
             self._unset = self._unset or self._failure
 
-    def _attempt(self, act: Callable[[], object], *, missing_ok: bool = False) -> bool:
+    def _try_operation(self, act: Callable[[], object], *, missing_ok: bool = False) -> bool:
         """Run the cgroup operation `act`; return whether it worked, logging each new error once."""
         try:
             act()
         except SystemdError as error:
-            self._complain(str(error), str(error))
+            self._log_failure_once(str(error), str(error))
         except OSError as error:
             if missing_ok and isinstance(error, FileNotFoundError):
                 return True
             reason = f"{Path(error.filename or '').name}: {error.strerror}"
-            self._complain(reason, f"{error.filename}: {error.strerror}")
+            self._log_failure_once(reason, f"{error.filename}: {error.strerror}")
         else:
             return True
         return False
 
-    def _complain(self, reason: str, message: str) -> None:
+    def _log_failure_once(self, reason: str, message: str) -> None:
         self._failure = message
         if reason not in self._complained:
             self._complained.add(reason)

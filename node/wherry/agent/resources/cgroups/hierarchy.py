@@ -19,13 +19,13 @@ from wherry.agent.resources.cgroups.values import (
     UNLIMITED,
     NodeLimits,
     PodCgroup,
-    class_cgroups,
-    class_paths,
+    candidate_cgroup_paths,
     pod_cgroup,
-    pod_cgroups,
+    qos_class_cgroups,
+    qos_class_paths,
 )
 from wherry.agent.runtime.config import CgroupDriver
-from wherry.agent.spec.resources import as_reported
+from wherry.agent.spec.resources import with_status_resources
 from wherry.agent.spec.views import Pod
 
 _SECONDS = Histogram(
@@ -73,9 +73,9 @@ class NodeCgroups:
             return ""
         cgroup = pod_cgroup(pod, self._root, driver, self._limits)
         if before is not pod:
-            cgroup = cgroup.covering(pod_cgroup(before, self._root, driver))
+            cgroup = cgroup.with_max_limits(pod_cgroup(before, self._root, driver))
         if self._written.get(cgroup.path) != cgroup:
-            await self._change(make=[cgroup])
+            await self._apply_changes(make=[cgroup])
         if failure := self._failures.get(cgroup.path, ""):
             return failure  # the worker's next pass tries again
         self._made_from[pod.metadata.uid] = inputs
@@ -87,9 +87,9 @@ class NodeCgroups:
         A containerd that died while creating a container leaves `runc init` in the cgroup.
         """
         self._made_from.pop(uid, None)
-        paths = pod_cgroups(uid, self._root)
+        paths = candidate_cgroup_paths(uid, self._root)
         await asyncio.to_thread(self._kill, paths)
-        await self._change(remove=paths)
+        await self._apply_changes(remove=paths)
 
     def _kill(self, paths: Sequence[str]) -> None:
         for path in paths:
@@ -97,26 +97,28 @@ class NodeCgroups:
 
     async def sweep(self, alive: Callable[[], Iterable[str]]) -> None:
         """Remove the cgroups of pods whose uid `alive` does not return, left by a dead agent."""
-        parents = class_paths(self._root)
+        parents = qos_class_paths(self._root)
         there = await asyncio.to_thread(
             lambda: [c for p in parents for c in self._cgroups.children(p)]
         )
         # `alive` is called after the listing, so that a pod that starts now keeps its cgroup.
-        wanted = {path for uid in alive() for path in pod_cgroups(uid, self._root)}
+        wanted = {path for uid in alive() for path in candidate_cgroup_paths(uid, self._root)}
         of_pods = (p for p in there if "pod" in p.rpartition("/")[2].replace("kubepods", ""))
-        await self._change(remove=[path for path in of_pods if path not in wanted])
+        await self._apply_changes(remove=[path for path in of_pods if path not in wanted])
 
-    async def _change(self, *, make: Sequence[PodCgroup] = (), remove: Sequence[str] = ()) -> None:
+    async def _apply_changes(
+        self, *, make: Sequence[PodCgroup] = (), remove: Sequence[str] = ()
+    ) -> None:
         """Create and remove pod cgroups, and update the cpu shares of the QoS class cgroups."""
         driver = await self._driver()
         async with self._lock:
-            classes = class_cgroups(
-                map(as_reported, self._pods()), self._limits, self._root, driver
+            classes = qos_class_cgroups(
+                map(with_status_resources, self._pods()), self._limits, self._root, driver
             )
             with _SECONDS.labels("destroy" if remove else "update").time():
-                await asyncio.to_thread(self._write, [*classes, *make], remove)
+                await asyncio.to_thread(self._write_cgroups, [*classes, *make], remove)
 
-    def _write(self, make: Sequence[PodCgroup], remove: Sequence[str]) -> None:
+    def _write_cgroups(self, make: Sequence[PodCgroup], remove: Sequence[str]) -> None:
         for path in remove:
             self._written.pop(path, None)
             self._failures.pop(path, None)

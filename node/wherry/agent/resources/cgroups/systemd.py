@@ -30,7 +30,7 @@ class SystemdError(WherryError):
     """systemd refused, or could not be asked."""
 
 
-class Slices:
+class SystemdSlices:
     """Creates, updates and stops the transient systemd slices that serve as pod cgroups.
 
     Args:
@@ -49,7 +49,7 @@ class Slices:
             SystemdError: systemd can neither make nor change the slice.
         """
         name = unit_name(cgroup.path)
-        limits = self._limits(cgroup)
+        limits = self._limit_properties(cgroup)
         fixed = [
             *("Description", "s", "Kubernetes pods"),
             *("DefaultDependencies", "b", "false"),
@@ -57,13 +57,13 @@ class Slices:
             *("MemoryAccounting", "b", "true"),
             *("TasksAccounting", "b", "true"),
         ]
-        properties = _counted([*fixed, *limits])
+        properties = _busctl_array([*fixed, *limits])
         try:
             self._call(
                 ["StartTransientUnit", "ssa(sv)a(sa(sv))", name, "replace", *properties, "0"]
             )
         except SystemdError:  # the slice exists, perhaps from an earlier agent
-            self._call(["SetUnitProperties", "sba(sv)", name, "true", *_counted(limits)])
+            self._call(["SetUnitProperties", "sba(sv)", name, "true", *_busctl_array(limits)])
 
     def stop(self, path: str) -> None:
         """Let systemd remove the slice with its processes and cgroups.
@@ -73,7 +73,7 @@ class Slices:
         """
         self._call(["StopUnit", "ss", unit_name(path), "replace"])
 
-    def _limits(self, cgroup: PodCgroup) -> list[str]:
+    def _limit_properties(self, cgroup: PodCgroup) -> list[str]:
         memory = str(cgroup.memory_limit_bytes or _INFINITY)
         if self._unified:
             weight = ("CPUWeight", "t", str(cpu_weight(cgroup.cpu_shares)))
@@ -98,7 +98,7 @@ def _quota_per_second_us(quota_us: int) -> int:
     return steps * _QUOTA_STEP_US
 
 
-def _counted(properties: Sequence[str]) -> list[str]:
+def _busctl_array(properties: Sequence[str]) -> list[str]:
     """Prefix flat (name, type, value) triples with their count, as busctl expects an array."""
     return [str(len(properties) // 3), *properties]
 

@@ -14,18 +14,18 @@ from wherry.agent.spec.resources import (
     HUGEPAGES,
     NO_RESOURCES,
     Qos,
-    amounts_of,
     container_limits,
+    container_requests,
+    effective_pod_amounts,
     memory_bytes,
     millicores,
-    peak_of,
+    parse_amounts,
     pod_limits,
     pod_requests,
     qos_class,
-    requested,
 )
 from wherry.agent.spec.views import Container, Pod
-from wherry.api.quantity import format_bytes, whole
+from wherry.api.quantity import format_bytes, parse_whole_units
 
 MIN_SHARES: Final = 2
 MAX_SHARES: Final = 262_144
@@ -63,7 +63,9 @@ def container_resources(
     """
     limits = container_limits(pod, container)
     return replace(
-        _values(amounts_of({**limits, **container.resources.requests}), amounts_of(limits)),
+        _cgroup_values(
+            parse_amounts({**limits, **container.resources.requests}), parse_amounts(limits)
+        ),
         oom_score_adj=oom_score_adj(pod, container, node_memory_bytes),
         unified=(("memory.oom.group", "1"),) if oom_group else (),
     )
@@ -74,28 +76,30 @@ def sandbox_resources(pod: Pod) -> tuple[Resources, Resources | None]:
 
     The second is None if the pod has no overhead.
     """
-    overhead = amounts_of(pod.spec.overhead)
-    inside = _values(pod_requests(pod) - overhead, pod_limits(pod) - overhead)
-    return inside, _values(overhead, overhead) if overhead else None
+    overhead = parse_amounts(pod.spec.overhead)
+    inside = _cgroup_values(pod_requests(pod) - overhead, pod_limits(pod) - overhead)
+    return inside, _cgroup_values(overhead, overhead) if overhead else None
 
 
-def _values(requests: Counter[str], limits: Counter[str]) -> Resources:
+def _cgroup_values(requests: Counter[str], limits: Counter[str]) -> Resources:
     return Resources(
         cpu_shares=cpu_shares(requests["cpu"]),
         cpu_quota_us=cpu_quota_us(limits["cpu"]),
         cpu_period_us=PERIOD_US,
         memory_limit_bytes=limits["memory"],
-        hugepage_limits=_hugepages(limits),
+        hugepage_limits=_hugepage_limits(limits),
     )
 
 
-def _hugepages(limits: Counter[str], sizes: Iterable[int] = ()) -> tuple[tuple[str, int], ...]:
+def _hugepage_limits(
+    limits: Counter[str], sizes: Iterable[int] = ()
+) -> tuple[tuple[str, int], ...]:
     """Return (page size as the kernel names it, limit in bytes) for each huge page size.
 
     A name is like `2MB`. Page `sizes` that are missing from `limits` get the limit 0.
     """
     asked = {
-        whole(name.removeprefix(HUGEPAGES)): limit
+        parse_whole_units(name.removeprefix(HUGEPAGES)): limit
         for name, limit in limits.items()
         if name.startswith(HUGEPAGES)
     }
@@ -116,11 +120,14 @@ def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int
         return GUARANTEED_OOM_SCORE
     if qos == "BestEffort":
         return BEST_EFFORT_OOM_SCORE
-    request = memory_bytes(requested(container))
+    request = memory_bytes(container_requests(container))
     if container in spec.sidecars:
-        request = max(request, min(memory_bytes(requested(c)) for c in spec.containers))
+        request = max(request, min(memory_bytes(container_requests(c)) for c in spec.containers))
     if spec.resources is not None:
-        rest = memory_bytes(spec.resources.requests) - peak_of(pod, requested)["memory"]
+        rest = (
+            memory_bytes(spec.resources.requests)
+            - effective_pod_amounts(pod, container_requests)["memory"]
+        )
         request += max(rest, 0) // (len(spec.containers) + len(spec.init_containers))
     share = 1000 * request // max(node_memory_bytes, 1)
     return min(max(1000 - share, 1000 + GUARANTEED_OOM_SCORE), BEST_EFFORT_OOM_SCORE - 1)
@@ -157,7 +164,7 @@ class PodCgroup:
     pids: int = 0
     hugepage_limits: tuple[tuple[str, int], ...] = ()
 
-    def covering(self, other: "PodCgroup") -> "PodCgroup":
+    def with_max_limits(self, other: "PodCgroup") -> "PodCgroup":
         """Return a copy whose cpu and memory limits are the larger of its own and `other`'s."""
         quotas = (self.cpu_quota_us, other.cpu_quota_us)
         limits = (self.memory_limit_bytes, other.memory_limit_bytes)
@@ -191,11 +198,11 @@ def pod_cgroup(
         cpu_quota_us=cpu_quota_us(limits["cpu"]),
         memory_limit_bytes=limits["memory"],
         pids=node.pod_pids,
-        hugepage_limits=_hugepages(limits, node.page_sizes),
+        hugepage_limits=_hugepage_limits(limits, node.page_sizes),
     )
 
 
-def class_cgroups(
+def qos_class_cgroups(
     pods: Iterable[Pod], node: NodeLimits, root: str, driver: CgroupDriver
 ) -> list[PodCgroup]:
     """Return the cgroups `kubepods`, `burstable` and `besteffort`, sized for these `pods`."""
@@ -212,7 +219,7 @@ def class_cgroups(
     ]
 
 
-def pod_cgroups(uid: str, root: str) -> list[str]:
+def candidate_cgroup_paths(uid: str, root: str) -> list[str]:
     """Return where a pod's cgroup may be, for a pod of which only the uid is known.
 
     Both drivers' names are among them: the runtime may have had the other one when the pod began.
@@ -221,7 +228,7 @@ def pod_cgroups(uid: str, root: str) -> list[str]:
     return [driver_path(path, driver) for driver in CgroupDriver for path in paths]
 
 
-def class_paths(root: str) -> list[str]:
+def qos_class_paths(root: str) -> list[str]:
     """Return the paths of the three QoS class cgroups, in the form of each cgroup driver."""
     paths = [cgroup_of_class(qos, root) for qos in _CLASSES]
     return [driver_path(path, driver) for driver in CgroupDriver for path in paths]

@@ -15,7 +15,7 @@ from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, PrepareErr
 from wherry.agent.resources.devices.registry import CALL_TIMEOUT_S, DevicePlugin, DeviceRegistry
 from wherry.agent.runtime.config import Device, Mount, PodRef
 from wherry.agent.spec.environment import ContainerConfigError
-from wherry.agent.spec.resources import amount
+from wherry.agent.spec.resources import parse_amount
 from wherry.agent.spec.views import Container, Pod
 from wherry.client.plugin import PluginError, connect
 from wherry.process.files import atomic_write
@@ -25,7 +25,7 @@ from wherry.wire.deviceplugin import deviceplugin_pb2_grpc as rpc
 log = logging.getLogger(__name__)
 
 
-class Allocation(msgspec.Struct, frozen=True):
+class DeviceAllocation(msgspec.Struct, frozen=True):
     """The devices of one resource for one container; `answer` is a ContainerAllocateResponse."""
 
     pod_uid: str
@@ -40,7 +40,7 @@ class _Checkpoint(msgspec.Struct):
     resources: list[str] = []
     """The resources that have had a plugin; their pods wait for the plugin instead of starting
     without devices."""
-    allocations: list[Allocation] = []
+    allocations: list[DeviceAllocation] = []
 
 
 class DeviceAllocator(PodPlugin):
@@ -50,7 +50,7 @@ class DeviceAllocator(PodPlugin):
     """
 
     def __init__(self, directory: Path, file: Path) -> None:
-        self.registry = DeviceRegistry(directory, self._registered)
+        self.registry = DeviceRegistry(directory, self._on_plugin_registered)
         self._file = file
         self._lock = asyncio.Lock()
         saved = _load(file)
@@ -77,21 +77,25 @@ class DeviceAllocator(PodPlugin):
         plugin, uid = self.registry.plugins[resource], pod.metadata.uid
         reusable: set[str] = set()
         for container in (*pod.spec.init_containers, *pod.spec.containers):
-            count = amount(resource, container.resources.limits.get(resource, 0))
+            count = parse_amount(resource, container.resources.limits.get(resource, 0))
             if not count:
                 continue
-            known = [a for a in self._of(uid, container) if a.resource == resource]
-            ids = known[0].ids if known else await self._choose(resource, count, reusable)
+            known = [
+                a for a in self._container_allocations(uid, container) if a.resource == resource
+            ]
+            ids = known[0].ids if known else await self._choose_devices(resource, count, reusable)
             if not plugin.healthy.issuperset(ids):
                 raise PluginError(f"previously allocated devices of {resource} are not healthy")
             if not known:
                 answer, pre_start = await _allocate(plugin, ids), plugin.options.pre_start_required
-                new = Allocation(uid, container.name, resource, ids, answer, pre_start)
+                new = DeviceAllocation(uid, container.name, resource, ids, answer, pre_start)
                 self._save([*self._allocations, new])
-            ends = container in pod.spec.init_containers and not container.sidecar
+            ends = container in pod.spec.init_containers and not container.is_sidecar
             reusable = reusable.union(ids) if ends else reusable.difference(ids)
 
-    async def _choose(self, resource: str, count: int, reusable: AbstractSet[str]) -> list[str]:
+    async def _choose_devices(
+        self, resource: str, count: int, reusable: AbstractSet[str]
+    ) -> list[str]:
         plugin = self.registry.plugins[resource]
         taken = {i for a in self._allocations if a.resource == resource for i in a.ids}
         reused, free = sorted(reusable)[:count], sorted(plugin.healthy - taken)
@@ -114,12 +118,12 @@ class DeviceAllocator(PodPlugin):
             free.sort(key=lambda i: i not in preferred)
         return (reused + free)[:count]
 
-    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+    async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Return the variables, mounts and devices that device plugins allocated to a container.
 
         PreStartContainer is called first where required. Return None without an allocation.
         """
-        allocations = self._of(pod.metadata.uid, container)
+        allocations = self._container_allocations(pod.metadata.uid, container)
         if not allocations:
             return None
         merged = pb.ContainerAllocateResponse()
@@ -137,7 +141,7 @@ class DeviceAllocator(PodPlugin):
             annotations=dict(merged.annotations),
         )
 
-    async def _pre_start(self, allocation: Allocation) -> None:
+    async def _pre_start(self, allocation: DeviceAllocation) -> None:
         endpoint = self.registry.plugins[allocation.resource].endpoint
         if not endpoint:
             raise ContainerConfigError(f"no device plugin of {allocation.resource} has registered")
@@ -156,13 +160,13 @@ class DeviceAllocator(PodPlugin):
         if len(kept) < len(self._allocations):
             self._save(kept)
 
-    def _of(self, uid: str, container: Container) -> list[Allocation]:
+    def _container_allocations(self, uid: str, container: Container) -> list[DeviceAllocation]:
         return [a for a in self._allocations if (a.pod_uid, a.container) == (uid, container.name)]
 
-    def _registered(self) -> None:
+    def _on_plugin_registered(self) -> None:
         self._save(self._allocations)
 
-    def _save(self, allocations: list[Allocation]) -> None:
+    def _save(self, allocations: list[DeviceAllocation]) -> None:
         """Write `allocations` to the checkpoint file, synchronously.
 
         In a thread, the write of a cancelled call could overwrite that of a later call.

@@ -20,7 +20,7 @@ import grpc.aio
 
 from wherry.agent.resources.allocatable import is_extended
 from wherry.client.plugin import PluginError, connect
-from wherry.process.trouble import Trouble
+from wherry.process.trouble import FailureLogger
 from wherry.wire.deviceplugin import deviceplugin_pb2 as pb
 from wherry.wire.deviceplugin import deviceplugin_pb2_grpc as rpc
 
@@ -76,28 +76,30 @@ class DeviceRegistry(rpc.RegistrationServicer):
                     request = await self._requests.get()
                     if earlier := watches.get(request.resource_name):
                         earlier.cancel()
-                    watches[request.resource_name] = tasks.create_task(self._watch(request))
+                    watches[request.resource_name] = tasks.create_task(
+                        self._watch_plugin_devices(request)
+                    )
         finally:
             await starting
             await server.stop(None)
 
     async def _clear_when_writable(self) -> None:
-        trouble = Trouble(log, "device plugins can register again")
+        trouble = FailureLogger(log, "device plugins can register again")
         while True:
             try:
-                await asyncio.to_thread(self._clear)
+                await asyncio.to_thread(self._remove_stale_sockets)
             except OSError as error:
                 if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                     raise
-                trouble.failed(
+                trouble.record_failure(
                     f"device plugins cannot register until the disk is writable: {error}"
                 )
                 await asyncio.sleep(_DISK_RETRY_S)
             else:
-                trouble.succeeded()
+                trouble.record_success()
                 return
 
-    def _clear(self) -> None:
+    def _remove_stale_sockets(self) -> None:
         self._directory.mkdir(0o750, parents=True, exist_ok=True)
         for path in self._directory.iterdir():
             if path.is_socket():
@@ -105,12 +107,12 @@ class DeviceRegistry(rpc.RegistrationServicer):
 
     async def Register(self, request: pb.RegisterRequest, context: Any) -> pb.Empty:  # noqa: N802
         """Accept a device plugin, replacing an earlier plugin for the same resource name."""
-        if problem := _problem(request):
+        if problem := _registration_problem(request):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
         self._requests.put_nowait(request)
         return pb.Empty()
 
-    async def _watch(self, request: pb.RegisterRequest) -> None:
+    async def _watch_plugin_devices(self, request: pb.RegisterRequest) -> None:
         name = request.resource_name
         plugin = self.plugins[name] = DevicePlugin(str(self._directory / request.endpoint))
         try:
@@ -131,7 +133,7 @@ class DeviceRegistry(rpc.RegistrationServicer):
         plugin.listed = frozenset()
 
 
-def _problem(request: pb.RegisterRequest) -> str:
+def _registration_problem(request: pb.RegisterRequest) -> str:
     if request.version != VERSION:
         return (
             f'requested API version "{request.version}" is not supported by kubelet. '

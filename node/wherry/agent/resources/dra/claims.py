@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, PrepareError
-from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.resources.dra.drivers import DraDrivers
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.spec.environment import ContainerConfigError
@@ -22,7 +22,7 @@ from wherry.agent.spec.views import Container, Pod
 from wherry.api.errors import WherryError
 from wherry.api.kinds import RESOURCE_CLAIM
 from wherry.api.objects import ObjectReference
-from wherry.api.objects.pod import PodResourceClaim, not_made_for
+from wherry.api.objects.pod import PodResourceClaim, why_not_claim_owner
 from wherry.api.objects.resource_claim import ResourceClaim, claim_name
 from wherry.client.api import Api
 from wherry.process.files import atomic_write
@@ -34,35 +34,35 @@ _NO_CDI: Final = (
 )
 
 
-class _Device(msgspec.Struct):
+class _PreparedDevice(msgspec.Struct):
     requests: list[str]
     """The claim's requests that the device is for; empty means all."""
     cdi_ids: list[str]
 
 
-class _Record(msgspec.Struct):
+class _ClaimRecord(msgspec.Struct):
     claim: ObjectReference
     drivers: list[str]
     pods: set[str] = set()
-    devices: list[_Device] | None = None
+    devices: list[_PreparedDevice] | None = None
 
 
 class ResourceClaims(PodPlugin):
     """Prepares and unprepares the ResourceClaims of the node's pods."""
 
-    def __init__(self, root: Path, api: Api, drivers: Drivers, runtime: Runtime) -> None:
+    def __init__(self, root: Path, api: Api, drivers: DraDrivers, runtime: Runtime) -> None:
         self._directory = root / "dra"
         self._api = api
         self._drivers = drivers
         self._runtime = runtime
-        self._records: dict[str, _Record] = {}
+        self._records: dict[str, _ClaimRecord] = {}
         self._prepared: set[str] = set()
         """The claims that this process has prepared; their files outlive a reboot, but prepared
         devices do not."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         for path in self._directory.glob("*.json"):
             try:
-                self._records[path.stem] = msgspec.json.decode(path.read_bytes(), type=_Record)
+                self._records[path.stem] = msgspec.json.decode(path.read_bytes(), type=_ClaimRecord)
             except (OSError, msgspec.DecodeError) as error:
                 log.warning("%s is ignored: %s", path, error)
 
@@ -70,17 +70,21 @@ class ResourceClaims(PodPlugin):
         """Have DRA drivers prepare all the pod's ResourceClaims, even those no container uses."""
         try:
             for entry in pod.spec.resource_claims:
-                if record := await self._find(pod, entry):
+                if record := await self._find_claim_record(pod, entry):
                     await self._prepare(record, pod.metadata.uid)
         except (WherryError, OSError) as error:
             raise PrepareError(FAILED, f"Failed to prepare dynamic resources: {error}") from error
 
-    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+    async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Return the CDI devices for the container's `resources.claims`; None if it has none."""
         if not container.resources.claims:
             return None
         try:
-            ids = [i for e in pod.spec.resource_claims for i in await self._ids(pod, e, container)]
+            ids = [
+                i
+                for e in pod.spec.resource_claims
+                for i in await self._cdi_device_ids(pod, e, container)
+            ]
         except (WherryError, OSError) as error:
             raise ContainerConfigError(str(error)) from error
         if ids and not (await self._runtime.features()).cdi:
@@ -100,12 +104,14 @@ class ResourceClaims(PodPlugin):
                 self._prepared.discard(uid)
                 for driver in record.drivers:
                     await self._drivers.unprepare(driver, record.claim)
-                self._path(uid).unlink(missing_ok=True)
+                self._record_path(uid).unlink(missing_ok=True)
                 del self._records[uid]
 
-    async def _ids(self, pod: Pod, entry: PodResourceClaim, container: Container) -> list[str]:
+    async def _cdi_device_ids(
+        self, pod: Pod, entry: PodResourceClaim, container: Container
+    ) -> list[str]:
         wanted = {each.request for each in container.resources.claims if each.name == entry.name}
-        if not wanted or (record := await self._find(pod, entry)) is None:
+        if not wanted or (record := await self._find_claim_record(pod, entry)) is None:
             return []
         if record.devices is None:  # the sandbox is of an older agent, or the file was damaged
             record = await self._prepare(record, pod.metadata.uid)
@@ -116,7 +122,7 @@ class ResourceClaims(PodPlugin):
             for cdi_id in device.cdi_ids
         ]
 
-    async def _find(self, pod: Pod, entry: PodResourceClaim) -> _Record | None:
+    async def _find_claim_record(self, pod: Pod, entry: PodResourceClaim) -> _ClaimRecord | None:
         """Return the record of a pod's ResourceClaim; None if the pod needs no claim for `entry`.
 
         The API server is read only at the pod's first use of the claim.
@@ -131,7 +137,7 @@ class ResourceClaims(PodPlugin):
                 return record
         raw = await self._api.get(RESOURCE_CLAIM, name, meta.namespace)
         claim = msgspec.json.decode(raw, type=ResourceClaim)
-        foreign = not_made_for(meta, "ResourceClaim", claim.metadata)
+        foreign = why_not_claim_owner(meta, "ResourceClaim", claim.metadata)
         if foreign and entry.resource_claim_template_name:
             raise WherryError(foreign)
         if not claim.is_reserved_for(meta.uid):
@@ -140,9 +146,9 @@ class ResourceClaims(PodPlugin):
         # A record would hold back the pod's deletion until the driver is installed.
         drivers = sorted({self._drivers.find(result.driver).name for result in claim.results})
         ref = ObjectReference(namespace=meta.namespace, name=name, uid=claim.metadata.uid)
-        return _Record(ref, drivers)
+        return _ClaimRecord(ref, drivers)
 
-    async def _prepare(self, found: _Record, pod_uid: str) -> _Record:
+    async def _prepare(self, found: _ClaimRecord, pod_uid: str) -> _ClaimRecord:
         uid = found.claim.uid
         async with self._locks.setdefault(uid, asyncio.Lock()):
             record = self._records.get(uid, found)
@@ -151,7 +157,9 @@ class ResourceClaims(PodPlugin):
                 self._save(record)
             if uid not in self._prepared:
                 record.devices = [
-                    _Device([n.partition("/")[0] for n in d.request_names], list(d.cdi_device_ids))
+                    _PreparedDevice(
+                        [n.partition("/")[0] for n in d.request_names], list(d.cdi_device_ids)
+                    )
                     for driver in record.drivers
                     for d in await self._drivers.prepare(driver, record.claim)
                 ]
@@ -159,11 +167,11 @@ class ResourceClaims(PodPlugin):
                 self._prepared.add(uid)
             return record
 
-    def _path(self, uid: str) -> Path:
+    def _record_path(self, uid: str) -> Path:
         return self._directory / f"{uid}.json"
 
-    def _save(self, record: _Record) -> None:
+    def _save(self, record: _ClaimRecord) -> None:
         """Write a claim's record to disk synchronously, since a thread outlives a cancellation."""
         self._directory.mkdir(mode=0o750, parents=True, exist_ok=True)
-        atomic_write(self._path(record.claim.uid), msgspec.json.encode(record), mode=0o600)
+        atomic_write(self._record_path(record.claim.uid), msgspec.json.encode(record), mode=0o600)
         self._records[record.claim.uid] = record

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.agent.plugins.watcher import Plugin
+from wherry.agent.plugins.watcher import PluginInfo
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import RESOURCE_SLICE
 from wherry.api.objects import ObjectReference
@@ -26,7 +26,7 @@ _CALL_TIMEOUT_S: Final = 45.0
 _SERVICES: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
 
 
-class Drivers:
+class DraDrivers:
     """The DRA drivers registered on this node; the `PluginHandler` for the type DRAPlugin.
 
     Failed calls raise `PluginError`.
@@ -35,21 +35,21 @@ class Drivers:
     def __init__(self, api: Api, node: str) -> None:
         self._api = api
         self._node = node
-        self._plugins: list[Plugin] = []
+        self._plugins: list[PluginInfo] = []
         self._lost = asyncio.Event()
 
-    async def register(self, plugin: Plugin) -> None:
+    async def register(self, plugin: PluginInfo) -> None:
         """Add a driver; during its update two instances run, and the newer one is called."""
         if set(plugin.versions).isdisjoint(_SERVICES):
             raise PluginError(f"the driver has none of the services {', '.join(_SERVICES)}")
         self._plugins.append(plugin)
 
-    def deregister(self, plugin: Plugin) -> None:
+    def deregister(self, plugin: PluginInfo) -> None:
         """Remove an instance of a driver."""
         self._plugins.remove(plugin)
         self._lost.set()
 
-    def find(self, driver: str) -> Plugin:
+    def find(self, driver: str) -> PluginInfo:
         """Return the newest instance of a driver."""
         for plugin in reversed(self._plugins):
             if plugin.name == driver:
@@ -98,13 +98,13 @@ class Drivers:
                     await self._lost.wait()
                 continue
             try:
-                await self._wipe()
+                await self._delete_orphaned_slices()
             except (StatusError, UnavailableError) as error:
                 log.debug("ResourceSlices of absent drivers are not deleted yet: %s", error)
             else:
                 await self._lost.wait()
 
-    async def _wipe(self) -> None:
+    async def _delete_orphaned_slices(self) -> None:
         page = await self._api.list(RESOURCE_SLICE, fields=f"spec.nodeName={self._node}")
         for each in (msgspec.json.decode(raw, type=ResourceSlice) for raw in page.items):
             if all(plugin.name != each.spec.driver for plugin in self._plugins):

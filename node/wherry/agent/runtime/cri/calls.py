@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 import grpc
 import grpc.aio
 
-from wherry.agent.runtime.cri.metrics import failed
+from wherry.agent.runtime.cri.metrics import count_failure
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.api.errors import UnavailableError
 from wherry.wire.cri import runtime_pb2 as pb
@@ -23,17 +23,17 @@ _STARTING: Final = "server is not initialized yet"
 T = TypeVar("T")
 
 
-async def reply_of(call: Awaitable[T]) -> T:
+async def await_reply(call: Awaitable[T]) -> T:
     """Await a CRI call, raising `UnavailableError` or `RuntimeRefusedError` for gRPC errors."""
     try:
         return await call
     except grpc.aio.AioRpcError as error:
         if error.code() is not grpc.StatusCode.NOT_FOUND:  # an ordinary answer here
-            failed(call)
-        raise _refusal(error) from error
+            count_failure(call)
+        raise _convert_grpc_error(error) from error
 
 
-async def uninterrupted(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
+async def await_uncancellable(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
     """Return the reply of a CRI call, delaying any cancellation until the call has ended.
 
     When a call is cancelled between `runc create` and `runc start`, containerd forgets the task.
@@ -46,24 +46,24 @@ async def uninterrupted(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
     except asyncio.CancelledError:
         await done.wait()
         raise
-    return await reply_of(call)
+    return await await_reply(call)
 
 
-async def gone_is_fine(call: Awaitable[pb.Empty]) -> None:
+async def await_ignoring_not_found(call: Awaitable[pb.Empty]) -> None:
     """Wait for a call that stops or removes something; NotFound counts as success."""
     try:
-        await reply_of(call)
+        await await_reply(call)
     except RuntimeRefusedError as error:
-        pass_not_found(error)
+        raise_unless_not_found(error)
 
 
-def pass_not_found(error: RuntimeRefusedError) -> None:
+def raise_unless_not_found(error: RuntimeRefusedError) -> None:
     """Raise the error again, unless it is NotFound."""
     if error.code != "NotFound":
         raise error
 
 
-def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
+def _convert_grpc_error(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
     """Convert a gRPC error: either the runtime did not answer (retry), or it refused."""
     code, details = error.code(), error.details() or ""
     if code is grpc.StatusCode.DEADLINE_EXCEEDED and _OWN_DEADLINE in details:
@@ -74,7 +74,7 @@ def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedEr
     return RuntimeRefusedError(name, details)
 
 
-async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+async def wait_for_exit(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
     """Wait until the CRI reports the exit of the container or sandbox with the id `subject`.
 
     containerd's CRI plugin reads the same events as the agent, and lags by a few milliseconds,
@@ -84,7 +84,7 @@ async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bo
     delay_s = 0.002
     while delay_s < MAX_SETTLE_S:
         try:
-            if not await _alive(runtime, subject):
+            if not await _is_alive(runtime, subject):
                 return True
         except (UnavailableError, RuntimeRefusedError):
             return True  # the worker gets the same error, and retries
@@ -93,21 +93,21 @@ async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bo
     return False
 
 
-async def _alive(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+async def _is_alive(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
     """Tell whether the CRI shows a container as not yet exited or a sandbox as ready."""
     try:
         request = pb.ContainerStatusRequest(container_id=subject)
-        reply = await reply_of(runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
+        reply = await await_reply(runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
     except RuntimeRefusedError as error:
-        pass_not_found(error)
+        raise_unless_not_found(error)
     else:
         # A short process ends while StartContainer is under way: the CRI still shows it as
         # created, then as running, and only then as exited.
         return reply.status.state in (pb.CONTAINER_CREATED, pb.CONTAINER_RUNNING)
     try:
         sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
-        found = await reply_of(runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
+        found = await await_reply(runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
     except RuntimeRefusedError as error:
-        pass_not_found(error)
+        raise_unless_not_found(error)
         return False
     return found.status.state == pb.SANDBOX_READY

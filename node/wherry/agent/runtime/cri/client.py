@@ -25,12 +25,12 @@ from wherry.agent.runtime.config import (
 from wherry.agent.runtime.cri import values as values
 from wherry.agent.runtime.cri.calls import (
     QUICK_TIMEOUT_S,
-    exit_shown,
-    gone_is_fine,
-    reply_of,
-    uninterrupted,
+    await_ignoring_not_found,
+    await_reply,
+    await_uncancellable,
+    wait_for_exit,
 )
-from wherry.agent.runtime.cri.metrics import measured
+from wherry.agent.runtime.cri.metrics import instrument_stub
 from wherry.agent.runtime.cri.pods import PodReader
 from wherry.agent.runtime.cri.requests import (
     auth_message,
@@ -54,7 +54,7 @@ from wherry.agent.runtime.interface import (
 )
 from wherry.api.errors import UnavailableError
 from wherry.client.grpc_failure import NO_RETRIES
-from wherry.host.program import running
+from wherry.host.program import run_program
 from wherry.system.replaced import find_listener, find_replaced_program
 from wherry.wire.containerd import events_pb2, events_pb2_grpc
 from wherry.wire.cri import runtime_pb2 as pb
@@ -80,7 +80,7 @@ class CriRuntime:
         self._endpoint = endpoint
         self.sandboxes_starting = 0
         self._given_driver = self._driver = cgroup_driver
-        self._shown: values.Configuration | None = None
+        self._shown: values.ContainerdConfig | None = None
         self._features: RuntimeFeatures | None = None
         self._channel: grpc.aio.Channel | None = None
         self._runtime: rpc.RuntimeServiceAsyncStub
@@ -101,9 +101,9 @@ class CriRuntime:
             ("grpc.http2.bdp_probe", 0),
         ]
         self._channel = grpc.aio.insecure_channel(self._endpoint, options=options)
-        self._runtime = measured(rpc.RuntimeServiceStub(self._channel))
+        self._runtime = instrument_stub(rpc.RuntimeServiceStub(self._channel))
         self._pods = PodReader(self._runtime)
-        self._images = measured(rpc.ImageServiceStub(self._channel))
+        self._images = instrument_stub(rpc.ImageServiceStub(self._channel))
         self._events = events_pb2_grpc.EventsStub(self._channel)
         return self
 
@@ -113,12 +113,14 @@ class CriRuntime:
 
     async def version(self) -> RuntimeVersion:
         """Return name and version of the runtime."""
-        reply = await reply_of(self._runtime.Version(pb.VersionRequest(), timeout=QUICK_TIMEOUT_S))
+        reply = await await_reply(
+            self._runtime.Version(pb.VersionRequest(), timeout=QUICK_TIMEOUT_S)
+        )
         return RuntimeVersion(reply.runtime_name, reply.runtime_version)
 
     async def health(self) -> RuntimeHealth:
         """Return the messages of the CRI conditions RuntimeReady and NetworkReady, if false."""
-        reply = await reply_of(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
+        reply = await await_reply(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
         bad = {
             c.type: f"{c.type}=false reason:{c.reason} message:{c.message}"
             for c in reply.status.conditions
@@ -129,7 +131,7 @@ class CriRuntime:
     async def features(self) -> RuntimeFeatures:
         """Return the features that the runtime reports, or that its config and version imply."""
         if self._features is None:
-            reply = await reply_of(
+            reply = await await_reply(
                 self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
             )
             self._features = values.features(
@@ -144,7 +146,7 @@ class CriRuntime:
         """
         if self._driver is None:
             try:
-                reply = await reply_of(
+                reply = await await_reply(
                     self._runtime.RuntimeConfig(pb.Empty(), timeout=QUICK_TIMEOUT_S)
                 )
                 self._driver = values.cgroup_driver(reply)
@@ -154,11 +156,11 @@ class CriRuntime:
                 self._driver = (await self.configuration()).cgroup_driver
         return self._driver
 
-    async def configuration(self) -> values.Configuration:
+    async def configuration(self) -> values.ContainerdConfig:
         """Return the runtime's configuration, read once after each of its starts."""
         if self._shown is None:
             request = pb.StatusRequest(verbose=True)
-            reply = await reply_of(self._runtime.Status(request, timeout=QUICK_TIMEOUT_S))
+            reply = await await_reply(self._runtime.Status(request, timeout=QUICK_TIMEOUT_S))
             self._shown = values.configuration(reply.info.get("config", ""))
         return self._shown
 
@@ -171,13 +173,13 @@ class CriRuntime:
         found = await self._pods.read({POD_UID: pod.uid})
         return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
 
-    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+    async def pod_status_with_created(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
         """Add the sandbox or containers in `made` to `known`, without reading the rest again."""
-        return await self._pods.add(known, made)
+        return await self._pods.read_created(known, made)
 
     async def sandbox_details(self) -> list[str]:
         """Return the JSON in which containerd describes each sandbox, with its OCI spec."""
-        return await self._pods.details()
+        return await self._pods.sandbox_infos()
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Create and start a pod sandbox, and return its id."""
@@ -187,15 +189,15 @@ class CriRuntime:
         self.sandboxes_starting += 1
         try:
             call = self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S)
-            return (await uninterrupted(call)).pod_sandbox_id
+            return (await await_uncancellable(call)).pod_sandbox_id
         except RuntimeRefusedError as error:
-            if advice := self._advise_restart():
+            if advice := self._restart_hint():
                 raise RuntimeRefusedError(error.code, f"{error.message}. {advice}") from error
             raise
         finally:
             self.sandboxes_starting -= 1
 
-    def _advise_restart(self) -> str:
+    def _restart_hint(self) -> str:
         """Name an upgraded containerd: a daemon of version 1 cannot start the shim of version 2."""
         socket = Path(self._endpoint.removeprefix("unix://"))
         pid = find_listener(socket)
@@ -208,12 +210,16 @@ class CriRuntime:
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Stop the sandbox; succeed if it is gone."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
-        await gone_is_fine(self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S))
+        await await_ignoring_not_found(
+            self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S)
+        )
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         """Remove the sandbox; succeed if it is gone."""
         request = pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id)
-        await gone_is_fine(self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S))
+        await await_ignoring_not_found(
+            self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S)
+        )
 
     async def create_container(
         self, sandbox_id: str, config: ContainerConfig, sandbox: SandboxConfig
@@ -224,34 +230,40 @@ class CriRuntime:
             config=container_message(config, sandbox),
             sandbox_config=sandbox_message(sandbox),
         )
-        reply = await uninterrupted(self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S))
+        reply = await await_uncancellable(
+            self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S)
+        )
         return reply.container_id
 
     async def start_container(self, container_id: str) -> None:
         """Start the container."""
         request = pb.StartContainerRequest(container_id=container_id)
-        await uninterrupted(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
+        await await_uncancellable(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
         """Stop the container, killing it after `grace_s`; succeed if it is gone."""
         request = pb.StopContainerRequest(container_id=container_id, timeout=int(grace_s))
-        await gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
+        await await_ignoring_not_found(
+            self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s)
+        )
 
     async def remove_container(self, container_id: str) -> None:
         """Remove the container; succeed if it is gone."""
         request = pb.RemoveContainerRequest(container_id=container_id)
-        await gone_is_fine(self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S))
+        await await_ignoring_not_found(
+            self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S)
+        )
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
         """Change the limits of the container's cgroup."""
         request = pb.UpdateContainerResourcesRequest(container_id=container_id)
         write_resources(resources, request.linux)
-        await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
+        await await_reply(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
 
     async def reopen_log(self, container_id: str) -> None:
         """Make containerd reopen the container's log file, after a rotation."""
         request = pb.ReopenContainerLogRequest(container_id=container_id)
-        await reply_of(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
+        await await_reply(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
 
     async def exec_sync(
         self, container_id: str, command: Sequence[str], timeout_s: float
@@ -261,7 +273,9 @@ class CriRuntime:
             container_id=container_id, cmd=command, timeout=max(int(timeout_s), 1)
         )
         # containerd's timeout begins once the command runs, which takes long on a busy node.
-        reply = await reply_of(self._runtime.ExecSync(request, timeout=timeout_s + CALL_TIMEOUT_S))
+        reply = await await_reply(
+            self._runtime.ExecSync(request, timeout=timeout_s + CALL_TIMEOUT_S)
+        )
         return ExecResult(reply.exit_code, reply.stdout, reply.stderr)
 
     async def exec_url(
@@ -283,7 +297,7 @@ class CriRuntime:
             stdout=stdout,
             stderr=stderr,
         )
-        return (await reply_of(self._runtime.Exec(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await await_reply(self._runtime.Exec(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def attach_url(
         self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
@@ -292,12 +306,12 @@ class CriRuntime:
         request = pb.AttachRequest(
             container_id=container_id, stdin=stdin, tty=tty, stdout=stdout, stderr=stderr
         )
-        return (await reply_of(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await await_reply(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
         """Return a one-time URL of containerd's stream server that forwards to the pod's ports."""
         request = pb.PortForwardRequest(pod_sandbox_id=sandbox_id, port=ports)
-        return (await reply_of(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await await_reply(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def pod_address(self, sandbox: Sandbox) -> str:
         """Return the sandbox's address, to which the node has a route."""
@@ -314,46 +328,48 @@ class CriRuntime:
         """
         login = auth_message(auth) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
-        return (await reply_of(self._images.PullImage(request))).image_ref
+        return (await await_reply(self._images.PullImage(request))).image_ref
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:
         """Pass the archive to containerd's `ctr`: the CRI cannot import images."""
         ctr = ("ctr", "--address", self._endpoint.removeprefix("unix://"), "--namespace", NAMESPACE)
-        async with running(*ctr, "images", "import", "-") as program:
+        async with run_program(*ctr, "images", "import", "-") as program:
             async for piece in archive:
-                await program.feed(piece)
+                await program.write_stdin(piece)
             await program.finish()
 
     async def image(self, image: str) -> Image | None:
         """Return the image with this name or id if it is on the node; otherwise None."""
         request = pb.ImageStatusRequest(image=pb.ImageSpec(image=image))
-        reply = await reply_of(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
-        return values.image(reply.image) if reply.image.id else None
+        reply = await await_reply(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
+        return values.to_image(reply.image) if reply.image.id else None
 
     async def list_images(self) -> list[Image]:
         """Return the node's images, with the pause image pinned even if containerd omits that."""
         pause = (await self.configuration()).sandbox_image
-        reply = await reply_of(
+        reply = await await_reply(
             self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
         )
-        images = [values.image(i) for i in reply.images]
+        images = [values.to_image(i) for i in reply.images]
         return [replace(i, pinned=i.pinned or pause in i.tags + i.digests) for i in images]
 
     async def remove_image(self, image_id: str) -> None:
         """Delete an image."""
         request = pb.RemoveImageRequest(image=pb.ImageSpec(image=image_id))
-        await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
+        await await_ignoring_not_found(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
 
     async def image_directory(self) -> str:
         """Return the mount point of containerd's image file system; "" if it reports none."""
-        reply = await reply_of(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
+        reply = await await_reply(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
         return next((fs.fs_id.mountpoint for fs in reply.image_filesystems), "")
 
     async def stats(self) -> list[ContainerStats]:
         """Return the resource usage of every running container."""
         request = pb.ListContainerStatsRequest()
-        reply = await reply_of(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
-        return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended
+        reply = await await_reply(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
+        return [
+            values.to_container_stats(s) for s in reply.stats if s.HasField("cpu")
+        ]  # the rest has ended
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
         """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
@@ -366,10 +382,10 @@ class CriRuntime:
         try:
             yield RuntimeEvent(RuntimeEventKind.RESYNC)
             async for envelope in call:
-                event = values.event(envelope)
+                event = values.to_runtime_event(envelope)
                 if event is None:
                     continue
-                if event.kind is RuntimeEventKind.EXITED and not await exit_shown(
+                if event.kind is RuntimeEventKind.EXITED and not await wait_for_exit(
                     self._runtime, event.id
                 ):
                     event = RuntimeEvent(RuntimeEventKind.RESYNC)

@@ -24,7 +24,7 @@ _SECONDS: Final = Histogram(
 _operations: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 
 
-def measured(stub: Stub) -> Stub:
+def instrument_stub(stub: Stub) -> Stub:
     """Instrument the unary methods of a gRPC `stub` with call counts and durations.
 
     The operation label is the kubelet's: `ListPodSandbox` counts as `list_podsandbox`.
@@ -32,11 +32,11 @@ def measured(stub: Stub) -> Stub:
     for name, method in list(vars(stub).items()):
         if isinstance(method, grpc.aio.UnaryUnaryMultiCallable):
             words = re.findall("[A-Z][a-z]*", name.replace("PodSandbox", "Podsandbox"))
-            setattr(stub, name, partial(_call, "_".join(words).lower(), method))
+            setattr(stub, name, partial(_timed_call, "_".join(words).lower(), method))
     return stub
 
 
-def _call(operation: str, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+def _timed_call(operation: str, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     now = asyncio.get_running_loop().time
     began, call = now(), method(*args, **kwargs)
     _operations[call] = operation
@@ -45,7 +45,7 @@ def _call(operation: str, method: Callable[..., Any], *args: Any, **kwargs: Any)
     return call
 
 
-def failed(call: object) -> None:
+def count_failure(call: object) -> None:
     """Count a failed CRI call in `kubelet_runtime_operations_errors`."""
     if operation := _operations.get(call):
         _ERRORS.labels(operation).inc()

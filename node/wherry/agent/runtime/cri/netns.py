@@ -13,7 +13,7 @@ from wherry.api.errors import WherryError
 log = logging.getLogger(__name__)
 
 
-class ForgottenNamespaces:
+class LeakedNetnsCleaner:
     """Removes network namespaces that belong to no sandbox and were empty in two sweeps.
 
     Only a directory of containerd's own is swept: other runtimes use /var/run/netns too.
@@ -42,7 +42,9 @@ class ForgottenNamespaces:
         """
         directory = (await self._runtime.configuration()).netns_directory
         before = self._suspects
-        self._suspects = await asyncio.to_thread(_unused, Path(directory)) if directory else set()
+        self._suspects = (
+            await asyncio.to_thread(_unused_namespaces, Path(directory)) if directory else set()
+        )
         # While its CNI plugins run, a sandbox has no process and is not listed.
         if not before & self._suspects or self._runtime.sandboxes_starting:
             return
@@ -54,13 +56,13 @@ class ForgottenNamespaces:
                 log.info("removed the network namespace %s, which no sandbox uses", path.name)
 
 
-def _unused(directory: Path) -> set[Path]:
-    found = {_identity(path): path for path in directory.glob("cni-*")}
-    used = {_identity(process / "ns/net") for process in Path("/proc").glob("[0-9]*")}
+def _unused_namespaces(directory: Path) -> set[Path]:
+    found = {_device_and_inode(path): path for path in directory.glob("cni-*")}
+    used = {_device_and_inode(process / "ns/net") for process in Path("/proc").glob("[0-9]*")}
     return {path for identity, path in found.items() if identity and identity not in used}
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
+def _device_and_inode(path: Path) -> tuple[int, int] | None:
     with contextlib.suppress(OSError):
         found = path.stat()
         return found.st_dev, found.st_ino

@@ -6,7 +6,7 @@ import orjson
 
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.cri import values as values
-from wherry.agent.runtime.cri.calls import QUICK_TIMEOUT_S, pass_not_found, reply_of
+from wherry.agent.runtime.cri.calls import QUICK_TIMEOUT_S, await_reply, raise_unless_not_found
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     RuntimePod,
@@ -30,13 +30,13 @@ class PodReader:
 
     async def read(self, labels: dict[str, str]) -> list[RuntimePod]:
         """Return the runtime's pods whose sandboxes and containers have these CRI `labels`."""
-        sandboxes = await reply_of(
+        sandboxes = await await_reply(
             self._runtime.ListPodSandbox(
                 pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=labels)),
                 timeout=QUICK_TIMEOUT_S,
             )
         )
-        containers = await reply_of(
+        containers = await await_reply(
             self._runtime.ListContainers(
                 pb.ListContainersRequest(filter=pb.ContainerFilter(label_selector=labels)),
                 timeout=QUICK_TIMEOUT_S,
@@ -50,34 +50,36 @@ class PodReader:
         homes: dict[str, PodRef] = {}
         found: dict[str, tuple[PodRef, list[Sandbox], list[ContainerRecord]]] = {}
         for item in sandboxes.items:
-            sandbox = await self._sandbox(item)
+            sandbox = await self._read_sandbox(item)
             entry = found.setdefault(sandbox.pod.uid, (sandbox.pod, [], []))
             entry[1].append(sandbox)
             homes[sandbox.id] = sandbox.pod
         for listed in containers.containers:
             pod = homes.get(listed.pod_sandbox_id) or values.pod_of_labels(listed.labels)
-            record = await self._record(listed)
+            record = await self._read_container(listed)
             if record is not None:
                 found.setdefault(pod.uid, (pod, [], []))[2].append(record)
         return [runtime_pod(*entry) for entry in found.values()]
 
-    async def add(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+    async def read_created(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
         """Return `known` with the new sandbox or containers in `made`, reading only those."""
         sandboxes, containers = list(known.sandboxes), list(known.containers)
         for new in made:
             if known.sandbox is None:
                 if (status := (await self._sandbox_status(new)).status).id:
-                    sandboxes.append(values.sandbox(status, status.network))
-            elif found := await self._record(pb.Container(id=new, pod_sandbox_id=known.sandbox.id)):
+                    sandboxes.append(values.to_sandbox(status, status.network))
+            elif found := await self._read_container(
+                pb.Container(id=new, pod_sandbox_id=known.sandbox.id)
+            ):
                 containers.append(found)
         return runtime_pod(known.pod, sandboxes, containers)
 
-    async def details(self) -> list[str]:
+    async def sandbox_infos(self) -> list[str]:
         """Return the JSON `info` of each sandbox's verbose CRI status."""
         call = self._runtime.ListPodSandbox(pb.ListPodSandboxRequest(), timeout=QUICK_TIMEOUT_S)
         return [
             text
-            for item in (await reply_of(call)).items
+            for item in (await await_reply(call)).items
             for text in (await self._sandbox_status(item.id, verbose=True)).info.values()
         ]
 
@@ -96,12 +98,12 @@ class PodReader:
             self._namespaces[sandbox_id] = path
         return self._namespaces[sandbox_id]
 
-    async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
+    async def _read_sandbox(self, item: pb.PodSandbox) -> Sandbox:
         if item.state != pb.SANDBOX_READY:
-            return values.sandbox(item, pb.PodSandboxNetworkStatus())
+            return values.to_sandbox(item, pb.PodSandboxNetworkStatus())
         if item.id in self._networks:
-            return values.sandbox(item, self._networks[item.id])
-        return values.sandbox(item, (await self._sandbox_status(item.id)).status.network)
+            return values.to_sandbox(item, self._networks[item.id])
+        return values.to_sandbox(item, (await self._sandbox_status(item.id)).status.network)
 
     async def _sandbox_status(
         self, sandbox_id: str, *, verbose: bool = False
@@ -109,27 +111,29 @@ class PodReader:
         """Return a sandbox's CRI status; an empty response if the sandbox was removed."""
         request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id, verbose=verbose)
         try:
-            reply = await reply_of(self._runtime.PodSandboxStatus(request, timeout=QUICK_TIMEOUT_S))
+            reply = await await_reply(
+                self._runtime.PodSandboxStatus(request, timeout=QUICK_TIMEOUT_S)
+            )
         except RuntimeRefusedError as error:
-            pass_not_found(error)
+            raise_unless_not_found(error)
             return pb.PodSandboxStatusResponse()
         if reply.status.network.ip:
             self._networks.setdefault(sandbox_id, reply.status.network)
         return reply
 
-    async def _record(self, listed: pb.Container) -> ContainerRecord | None:
+    async def _read_container(self, listed: pb.Container) -> ContainerRecord | None:
         if listed.state == pb.CONTAINER_RUNNING and listed.id in self._running:
             return self._running[listed.id]
         try:
-            reply = await reply_of(
+            reply = await await_reply(
                 self._runtime.ContainerStatus(
                     pb.ContainerStatusRequest(container_id=listed.id), timeout=QUICK_TIMEOUT_S
                 )
             )
         except RuntimeRefusedError as error:
-            pass_not_found(error)
+            raise_unless_not_found(error)
             return None
-        record = values.record(reply.status, listed.pod_sandbox_id)
+        record = values.to_container_record(reply.status, listed.pod_sandbox_id)
         if reply.status.state == pb.CONTAINER_RUNNING:
             self._running[listed.id] = record
         return record

@@ -84,10 +84,12 @@ def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:
     message.linux.cgroup_parent = config.cgroup_parent
     message.linux.sysctls.update(config.sysctls)
     security = message.linux.security_context
-    security.namespace_options.CopyFrom(_namespaces(config.namespaces))
+    security.namespace_options.CopyFrom(_namespace_options(config.namespaces))
     security.privileged = config.privileged
     # Not the pod's profile, which need not allow the system calls of the pause process.
-    security.seccomp.CopyFrom(_profile("Unconfined" if config.privileged else "RuntimeDefault"))
+    security.seccomp.CopyFrom(
+        _security_profile("Unconfined" if config.privileged else "RuntimeDefault")
+    )
     if config.selinux is not None:
         security.selinux_options.CopyFrom(pb.SELinuxOption(**asdict(config.selinux)))
     if config.resources is not None:
@@ -153,7 +155,7 @@ def _write_security(
     message: pb.LinuxContainerSecurityContext,
 ) -> None:
     security = config.security
-    message.namespace_options.CopyFrom(_namespaces(sandbox_config.namespaces))
+    message.namespace_options.CopyFrom(_namespace_options(sandbox_config.namespaces))
     if config.target_id:
         message.namespace_options.pid = pb.TARGET
         message.namespace_options.target_id = config.target_id
@@ -168,9 +170,9 @@ def _write_security(
     message.no_new_privs = security.no_new_privs
     message.capabilities.add_capabilities.extend(security.add_capabilities)
     message.capabilities.drop_capabilities.extend(security.drop_capabilities)
-    message.seccomp.CopyFrom(_profile(security.seccomp))
+    message.seccomp.CopyFrom(_security_profile(security.seccomp))
     if security.apparmor:
-        message.apparmor.CopyFrom(_profile(security.apparmor))
+        message.apparmor.CopyFrom(_security_profile(security.apparmor))
     if security.selinux is not None:
         message.selinux_options.CopyFrom(pb.SELinuxOption(**asdict(security.selinux)))
     message.supplemental_groups_policy = pb.Strict if security.strict_groups else pb.Merge
@@ -179,7 +181,7 @@ def _write_security(
         message.readonly_paths.extend(READONLY_PATHS)
 
 
-def _namespaces(namespaces: Namespaces) -> pb.NamespaceOption:
+def _namespace_options(namespaces: Namespaces) -> pb.NamespaceOption:
     shared = pb.POD if namespaces.share_pid else pb.CONTAINER
     ids = _id_mappings(namespaces)
     return pb.NamespaceOption(
@@ -195,7 +197,7 @@ def _id_mappings(namespaces: Namespaces) -> list[pb.IDMapping]:
     return [pb.IDMapping(host_id=root_id, container_id=0, length=IDS_PER_POD)] if root_id else []
 
 
-def _profile(profile: str) -> pb.SecurityProfile:
+def _security_profile(profile: str) -> pb.SecurityProfile:
     if profile == "RuntimeDefault":
         return pb.SecurityProfile(profile_type=pb.SecurityProfile.RuntimeDefault)
     if profile == "Unconfined":

@@ -18,7 +18,7 @@ PERIOD_S: Final = 60.0
 _PROGRAM: Final = "containerd-shim-runc-v2"
 
 
-class ForgottenShims:
+class LeakedShimCleaner:
     """Kills containerd shims that two sweeps in a row find childless and unknown to the CRI.
 
     Shims of other namespaces, such as Docker's, and of another containerd than `endpoint` stay.
@@ -46,17 +46,17 @@ class ForgottenShims:
         for entry in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 parents.add(int((entry / "stat").read_bytes().rpartition(b")")[2].split()[1]))
-                if (sandbox := self._sandbox_of(int(entry.name))) and sandbox not in sandboxes:
+                if (sandbox := self._shim_sandbox_id(int(entry.name))) and sandbox not in sandboxes:
                     found.add((int(entry.name), sandbox))
         idle = {(pid, sandbox) for pid, sandbox in found if pid not in parents}
         for pid, sandbox in idle & self._suspects:
             with contextlib.suppress(OSError):
-                if self._sandbox_of(pid) == sandbox:
+                if self._shim_sandbox_id(pid) == sandbox:
                     os.kill(pid, signal.SIGKILL)
                     log.info("stopped the shim of sandbox %s, which is gone", sandbox)
         self._suspects = idle
 
-    def _sandbox_of(self, pid: int) -> str:
+    def _shim_sandbox_id(self, pid: int) -> str:
         words = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")
         flags = dict(zip(words[1::2], words[2::2], strict=False))
         ours = (flags.get("-namespace"), flags.get("-address")) == (NAMESPACE, self._address)

@@ -44,7 +44,7 @@ def pod_of_labels(labels: Mapping[str, str]) -> PodRef:
     return PodRef(labels.get(POD_NAMESPACE, ""), labels.get(POD_NAME, ""), labels.get(POD_UID, ""))
 
 
-def sandbox(
+def to_sandbox(
     item: pb.PodSandbox | pb.PodSandboxStatus, network: pb.PodSandboxNetworkStatus
 ) -> Sandbox:
     """Convert a CRI sandbox and its network status to a `Sandbox`."""
@@ -65,7 +65,7 @@ def sandbox(
     )
 
 
-def record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
+def to_container_record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
     """Convert a CRI `ContainerStatus` to a `ContainerRecord`."""
     user = status.user.linux if status.user.HasField("linux") else None
     return ContainerRecord(
@@ -93,31 +93,31 @@ def cgroup_driver(message: pb.RuntimeConfigResponse) -> CgroupDriver:
     return CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
 
 
-class _Runtime(msgspec.Struct):
+class _RuntimeSection(msgspec.Struct):
     options: dict[str, object] | None = None
 
 
-class _Containerd(msgspec.Struct, rename="camel"):
+class _ContainerdSection(msgspec.Struct, rename="camel"):
     default_runtime_name: str = ""
-    runtimes: dict[str, _Runtime] = {}
+    runtimes: dict[str, _RuntimeSection] = {}
 
 
-class _Registry(msgspec.Struct, rename="camel"):
+class _RegistrySection(msgspec.Struct, rename="camel"):
     config_path: str = ""
 
 
-class _Config(msgspec.Struct, rename="camel"):
+class _CriPluginConfig(msgspec.Struct, rename="camel"):
     sandbox_image: str = ""
     enable_selinux: bool = False
     enable_cdi: bool | None = msgspec.field(name="enableCDI", default=None)
     state_dir: str = ""
     netns_mounts_under_state_dir: bool = False
-    registry: _Registry | None = None
-    containerd: _Containerd = msgspec.field(default_factory=_Containerd)
+    registry: _RegistrySection | None = None
+    containerd: _ContainerdSection = msgspec.field(default_factory=_ContainerdSection)
 
 
 @dataclass(frozen=True, slots=True)
-class Configuration:
+class ContainerdConfig:
     """The settings of containerd that the agent uses; `sandbox_image` is the pause image."""
 
     cgroup_driver: CgroupDriver = CgroupDriver.CGROUPFS
@@ -130,19 +130,19 @@ class Configuration:
     """The directory of the sandboxes' network namespaces; "" if other programs use it too."""
 
 
-def configuration(text: str) -> Configuration:
+def configuration(text: str) -> ContainerdConfig:
     """Parse containerd's JSON configuration from the CRI's `Status`; defaults if that fails."""
     try:
-        config = msgspec.json.decode(text or "{}", type=_Config)
+        config = msgspec.json.decode(text or "{}", type=_CriPluginConfig)
     except msgspec.DecodeError:
-        return Configuration()
+        return ContainerdConfig()
     containerd = config.containerd
-    runtime = containerd.runtimes.get(containerd.default_runtime_name, _Runtime())
+    runtime = containerd.runtimes.get(containerd.default_runtime_name, _RuntimeSection())
     systemd = (runtime.options or {}).get("SystemdCgroup") is True
     driver = CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
     paths = config.registry.config_path if config.registry else ""
     private = config.netns_mounts_under_state_dir and config.state_dir
-    return Configuration(
+    return ContainerdConfig(
         driver,
         config.sandbox_image,
         config.enable_selinux,
@@ -153,7 +153,7 @@ def configuration(text: str) -> Configuration:
 
 
 def features(
-    status: pb.StatusResponse, config: Configuration, version: RuntimeVersion, endpoint: str = ""
+    status: pb.StatusResponse, config: ContainerdConfig, version: RuntimeVersion, endpoint: str = ""
 ) -> RuntimeFeatures:
     """Derive the runtime's features from its CRI status, configuration and version.
 
@@ -183,7 +183,7 @@ def features(
     )
 
 
-def image(message: pb.Image) -> Image:
+def to_image(message: pb.Image) -> Image:
     """Convert a CRI `Image` message to the agent's `Image`."""
     return Image(
         id=message.id,
@@ -196,7 +196,7 @@ def image(message: pb.Image) -> Image:
     )
 
 
-def stats(message: pb.ContainerStats) -> ContainerStats:
+def to_container_stats(message: pb.ContainerStats) -> ContainerStats:
     """Convert a CRI `ContainerStats` message to the agent's `ContainerStats`."""
     return ContainerStats(
         id=message.attributes.id,
@@ -210,7 +210,7 @@ def stats(message: pb.ContainerStats) -> ContainerStats:
     )
 
 
-def event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
+def to_runtime_event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
     """Convert a containerd task event (start, exit, OOM) to a `RuntimeEvent`.
 
     Return None for other topics, and for the exit of a process that `exec` started.

@@ -8,7 +8,7 @@ from wherry.api.errors import ConfigError
 from wherry.process.flags import FILE
 
 if TYPE_CHECKING:
-    from wherry.agent.runtime.hollow.rules import Rule
+    from wherry.agent.runtime.hollow.rules import HollowRule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,7 +23,7 @@ class HollowFlags:
         Path | None, FILE, "YAML file that says how hollow pods behave; read again when it changes."
     ] = None
 
-    def rules(self) -> tuple["Rule", ...]:
+    def rules(self) -> tuple["HollowRule", ...]:
         """Return the simulation rules of the two boolean flags, then those of `--hollow-rules`.
 
         Raises:
@@ -37,7 +37,7 @@ class HollowFlags:
             *(rules.parse_rules(self.hollow_rules) if self.hollow_rules else ()),
         )
 
-    def arguments(self, *, has_hollow_nodes: bool) -> tuple[str, ...]:
+    def agent_arguments(self, *, has_hollow_nodes: bool) -> tuple[str, ...]:
         """Check the flags, and return them as arguments for `wherry agent`.
 
         Raises:

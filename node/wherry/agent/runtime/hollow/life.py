@@ -25,7 +25,7 @@ UNLIMITED_USES: Final = 8 << 20
 """Bytes that a container without a memory limit has."""
 
 
-def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, str] | None:
+def simulated_exit(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, str] | None:
     """Return (run time in seconds, exit code, reason) of a hollow container; None if endless.
 
     Raises:
@@ -33,23 +33,23 @@ def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, 
     """
     if not init and not any(name in annotations for name in (RUN_SECONDS, EXIT_CODE, OOM)):
         return None
-    after_s = seconds(annotations, RUN_SECONDS)
+    after_s = annotation_seconds(annotations, RUN_SECONDS)
     if after_s == math.inf:
         return None
     if annotations.get(OOM) == "true":
         return after_s, KILLED, "OOMKilled"
     text = annotations.get(EXIT_CODE, "0")
     if not text.isdecimal() or not text.isascii() or int(text) > 255:
-        raise _refused(EXIT_CODE, text, "a number from 0 to 255")
+        raise _invalid_annotation_error(EXIT_CODE, text, "a number from 0 to 255")
     return after_s, int(text), "Completed" if int(text) == 0 else "Error"
 
 
-def fails(annotations: Mapping[str, str]) -> bool:
+def exits_with_error(annotations: Mapping[str, str]) -> bool:
     """Tell whether the annotations make a hollow container exit with a code other than 0."""
     return annotations.get(OOM) == "true" or annotations.get(EXIT_CODE, "0").lstrip("0") != ""
 
 
-def seconds(annotations: Mapping[str, str], name: str) -> float:
+def annotation_seconds(annotations: Mapping[str, str], name: str) -> float:
     """Parse the annotation `name` as seconds: 0 if it is absent, infinity for "never".
 
     Raises:
@@ -63,11 +63,11 @@ def seconds(annotations: Mapping[str, str], name: str) -> float:
     except ValueError:
         value = math.nan
     if not 0 <= value < math.inf:
-        raise _refused(name, text, "a number of seconds")
+        raise _invalid_annotation_error(name, text, "a number of seconds")
     return value
 
 
-def made_up_stats(
+def simulated_stats(
     record: ContainerRecord,
     pod: PodRef,
     allowed: Resources,
@@ -91,5 +91,5 @@ def made_up_stats(
     )
 
 
-def _refused(name: str, text: str, wanted: str) -> RuntimeRefusedError:
+def _invalid_annotation_error(name: str, text: str, wanted: str) -> RuntimeRefusedError:
     return RuntimeRefusedError("InvalidArgument", f'annotation {name}: "{text}" is not {wanted}')

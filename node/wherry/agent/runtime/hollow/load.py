@@ -33,7 +33,7 @@ _OF_ONE_POD: Final = (
 Group = frozenset[tuple[str, str]]
 
 
-def load_of(annotations: Mapping[str, str]) -> float | None:
+def annotated_cpu_load(annotations: Mapping[str, str]) -> float | None:
     """Return the number of CPUs in the annotation `wherry.io/hollow-load`; None without it.
 
     Raises:
@@ -52,13 +52,13 @@ def load_of(annotations: Mapping[str, str]) -> float | None:
     return cpus
 
 
-def group_of(config: SandboxConfig) -> Group:
+def load_group_key(config: SandboxConfig) -> Group:
     """Return the labels that identify the pods which share a load."""
     return frozenset(each for each in config.labels.items() if each[0] not in _OF_ONE_POD)
 
 
 @dataclass(slots=True)
-class _Use:
+class _GroupLoad:
     """The simulated CPU load of one group of hollow pods.
 
     `each_s` is the CPU time, up to the time `at`, of a container that has always been running.
@@ -80,16 +80,16 @@ class SharedLoad:
     """Divides a simulated CPU load among the running containers of each group of hollow pods."""
 
     def __init__(self) -> None:
-        self._groups: dict[Group, _Use] = {}
+        self._groups: dict[Group, _GroupLoad] = {}
 
-    def start(self, group: Group, cpus: float, now: float) -> float:
-        """Add a container to a group that shares `cpus`; return its baseline for `used_s`."""
-        use = self._groups.setdefault(group, _Use())
+    def add_container(self, group: Group, cpus: float, now: float) -> float:
+        """Add a container to a group that shares `cpus`; return its baseline for `cpu_seconds_used`."""
+        use = self._groups.setdefault(group, _GroupLoad())
         began = use.advance(now)
         use.cpus, use.running = cpus, use.running + 1
         return began
 
-    def end(self, group: Group, now: float) -> None:
+    def remove_container(self, group: Group, now: float) -> None:
         """Remove an ended container from its group, so that the others take over its load."""
         use = self._groups[group]
         use.advance(now)
@@ -97,6 +97,6 @@ class SharedLoad:
         if not use.running:
             del self._groups[group]
 
-    def used_s(self, group: Group, began: float, now: float) -> float:
-        """Return the CPU seconds that a container has used; `began` is the result of `start`."""
+    def cpu_seconds_used(self, group: Group, began: float, now: float) -> float:
+        """Return the CPU seconds that a container has used; `began` is the result of `add_container`."""
         return self._groups[group].advance(now) - began

@@ -20,7 +20,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
-from wherry.agent.runtime.hollow.load import LOAD, load_of
+from wherry.agent.runtime.hollow.load import LOAD, annotated_cpu_load
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.errors import ConfigError, InvalidSelectorError
@@ -35,13 +35,13 @@ _ANNOTATIONS: Final = (RUN_SECONDS, EXIT_CODE, OOM, READY_AFTER, LOAD)
 _selector = lru_cache(256)(parse_labels)
 
 
-class _Part(
+class _StrictStruct(
     msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True, omit_defaults=True
 ):
     """The base class of the structs in a hollow rules file; unknown fields are errors."""
 
 
-class Match(_Part, frozen=True, kw_only=True):
+class ContainerMatch(_StrictStruct, frozen=True, kw_only=True):
     """Selects the containers that a hollow rule applies to; all given fields must match.
 
     `labels` is a selector as kubectl's `-l`, or a mapping. The others are patterns with `*` and
@@ -84,7 +84,7 @@ class Match(_Part, frozen=True, kw_only=True):
         )
 
 
-class Creation(_Part, frozen=True, kw_only=True):
+class CreatedObject(_StrictStruct, frozen=True, kw_only=True):
     """A Secret or ConfigMap that a real container would create; by default in its pod's namespace.
 
     Values of `data` are plain text, also for a Secret.
@@ -102,38 +102,40 @@ class Creation(_Part, frozen=True, kw_only=True):
             raise ValueError("type: only a Secret has a type")
 
 
-class Rule(_Part, frozen=True, kw_only=True):
+class HollowRule(_StrictStruct, frozen=True, kw_only=True):
     """A rule for how matching hollow containers behave; None leaves a field to earlier rules."""
 
-    match: Match = Match()
+    match: ContainerMatch = ContainerMatch()
     run_seconds: _Seconds | None = None
     exit_code: Annotated[int, msgspec.Meta(ge=0, le=255)] | None = None
     oom: bool | None = None
     ready_after: _Seconds | None = None
     load: str | None = None
     check_references: bool | None = None
-    creates: tuple[Creation, ...] = ()
+    creates: tuple[CreatedObject, ...] = ()
     logs: str | None = None
 
     def __post_init__(self) -> None:
         """Raise `ValueError` if `load` is not a quantity of CPUs."""
         try:
-            load_of({} if self.load is None else {LOAD: self.load})
+            annotated_cpu_load({} if self.load is None else {LOAD: self.load})
         except RuntimeRefusedError as error:
             raise ValueError(f'load: "{self.load}" is not a number of CPUs') from error
 
 
-class _File(_Part, frozen=True):
-    rules: tuple[Rule, ...] = ()
+class _RulesDocument(_StrictStruct, frozen=True):
+    rules: tuple[HollowRule, ...] = ()
 
 
-COMPLETE_JOBS: Final = Rule(match=Match(owner="Job"), run_seconds=1)
-CHECK_REFERENCES: Final = Rule(check_references=True)
+COMPLETE_JOBS: Final = HollowRule(match=ContainerMatch(owner="Job"), run_seconds=1)
+CHECK_REFERENCES: Final = HollowRule(check_references=True)
 KIT_RULES: Final = (COMPLETE_JOBS, CHECK_REFERENCES)
 """The rules that the test kit puts before those of a test."""
 
 
-def parse_rules(given: str | Path | Sequence[Rule | Mapping[str, Any]]) -> tuple[Rule, ...]:
+def parse_rules(
+    given: str | Path | Sequence[HollowRule | Mapping[str, Any]],
+) -> tuple[HollowRule, ...]:
     """Parse the rules for hollow pods from a YAML text, a file, or a list.
 
     Raises:
@@ -142,19 +144,23 @@ def parse_rules(given: str | Path | Sequence[Rule | Mapping[str, Any]]) -> tuple
     try:
         if isinstance(given, str | Path):
             text = read_text(given) if isinstance(given, Path) else given
-            return parse_config(text.encode(), _File).rules
-        return convert({"rules": msgspec.json.decode(msgspec.json.encode(given))}, _File).rules
+            return parse_config(text.encode(), _RulesDocument).rules
+        return convert(
+            {"rules": msgspec.json.decode(msgspec.json.encode(given))}, _RulesDocument
+        ).rules
     except (ValueError, TypeError) as error:
         what = given if isinstance(given, Path) else "the rules of hollow nodes"
         raise ConfigError(f"cannot use {what}: {error}") from error
 
 
-def encode_rules(rules: Sequence[Rule]) -> str:
+def encode_rules(rules: Sequence[HollowRule]) -> str:
     """Serialize hollow rules as JSON that `parse_rules` can read."""
-    return msgspec.json.encode(_File(tuple(rules))).decode()
+    return msgspec.json.encode(_RulesDocument(tuple(rules))).decode()
 
 
-def settings_of(rules: Sequence[Rule], pod: Pod, container: Container) -> dict[str, str]:
+def container_settings(
+    rules: Sequence[HollowRule], pod: Pod, container: Container
+) -> dict[str, str]:
     """Return a hollow container's settings as `wherry.io/hollow-*` annotation keys and values.
 
     Later rules override earlier ones, and the pod's own annotations override the rules.
@@ -162,25 +168,25 @@ def settings_of(rules: Sequence[Rule], pod: Pod, container: Container) -> dict[s
     found: dict[str, str] = {}
     is_init = any(each.name == container.name for each in pod.spec.init_containers)
     for rule in rules:
-        if _is_for(rule, pod, container):
+        if _rule_applies(rule, pod, container):
             if rule.exit_code is not None or rule.oom is False:
                 found.pop(OOM, None)
             oom = "true" if rule.oom else None
             values = (rule.run_seconds, rule.exit_code, oom, rule.ready_after, rule.load)
             found |= {k: str(v) for k, v in zip(_ANNOTATIONS, values, strict=True) if v is not None}
-    annotations = {} if is_init and not container.sidecar else pod.metadata.annotations
+    annotations = {} if is_init and not container.is_sidecar else pod.metadata.annotations
     if EXIT_CODE in annotations:
         found.pop(OOM, None)
     return found | {name: annotations[name] for name in _ANNOTATIONS if name in annotations}
 
 
-def logs_of(rules: Sequence[Rule], pod: Pod, container: Container) -> str | None:
+def simulated_logs(rules: Sequence[HollowRule], pod: Pod, container: Container) -> str | None:
     """Return the `logs` text of the last matching hollow rule that has one; otherwise None."""
-    said = (rule.logs for rule in reversed(rules) if _is_for(rule, pod, container))
+    said = (rule.logs for rule in reversed(rules) if _rule_applies(rule, pod, container))
     return next((text for text in said if text is not None), None)
 
 
-def _is_for(rule: Rule, pod: Pod, container: Container) -> bool:
+def _rule_applies(rule: HollowRule, pod: Pod, container: Container) -> bool:
     """Tell whether a hollow rule applies to `container`.
 
     It applies to a matching init container or sidecar only if it matches no app container.
@@ -197,7 +203,7 @@ def _is_for(rule: Rule, pod: Pod, container: Container) -> bool:
     )
 
 
-def checks_references(rules: Sequence[Rule], pod: Pod) -> bool:
+def checks_references(rules: Sequence[HollowRule], pod: Pod) -> bool:
     """Tell whether the rules make a hollow pod wait for its ConfigMaps and Secrets.
 
     The last rule that sets `checkReferences` and matches any of the pod's containers decides.
@@ -211,7 +217,9 @@ def checks_references(rules: Sequence[Rule], pod: Pod) -> bool:
     return False
 
 
-def creations_of(rules: Sequence[Rule], pod: Pod, container: Container) -> list[Creation]:
+def objects_to_create(
+    rules: Sequence[HollowRule], pod: Pod, container: Container
+) -> list[CreatedObject]:
     """Return the Secrets and ConfigMaps that rules have a container create, last rule first."""
     return [
         each

@@ -5,12 +5,12 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from wherry.agent.runtime.hollow.rules import Rule
+from wherry.agent.runtime.hollow.rules import HollowRule
 from wherry.api.errors import ConfigError
 
 log = logging.getLogger(__name__)
 READ_S: Final = 1.0
-Rules = tuple[Rule, ...]
+Rules = tuple[HollowRule, ...]
 
 
 class RulesFile:

@@ -21,8 +21,8 @@ from wherry.agent.runtime.config import (
     SandboxConfig,
 )
 from wherry.agent.runtime.hollow.images import HollowImages
-from wherry.agent.runtime.hollow.life import KILLED, life_of, made_up_stats
-from wherry.agent.runtime.hollow.load import SharedLoad, group_of, load_of
+from wherry.agent.runtime.hollow.life import KILLED, simulated_exit, simulated_stats
+from wherry.agent.runtime.hollow.load import SharedLoad, annotated_cpu_load, load_group_key
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,
@@ -52,7 +52,7 @@ ALL_FEATURES: Final = RuntimeFeatures(
 
 
 @dataclass(slots=True)
-class _Box:
+class _SimulatedSandbox:
     """A sandbox, its configuration, its containers and their resources."""
 
     sandbox: Sandbox
@@ -96,7 +96,7 @@ class HollowRuntime(HollowImages):
         self._load = load or SharedLoad()
         self._name = name
         self._start_latency_s = start_latency_s
-        self._boxes: dict[str, _Box] = {}
+        self._boxes: dict[str, _SimulatedSandbox] = {}
         self._homes: dict[str, str] = {}
         self._uids: dict[str, list[str]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -127,17 +127,17 @@ class HollowRuntime(HollowImages):
 
     async def list_pods(self) -> list[RuntimePod]:
         """Return all pods."""
-        return [self._pod(uid) for uid in self._uids]
+        return [self._runtime_pod(uid) for uid in self._uids]
 
     async def pod_status(self, pod: PodRef) -> RuntimePod:
         """Return the simulated sandboxes and containers of `pod`; empty if it has none."""
-        return self._pod(pod.uid) if pod.uid in self._uids else RuntimePod(pod)
+        return self._runtime_pod(pod.uid) if pod.uid in self._uids else RuntimePod(pod)
 
-    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+    async def pod_status_with_created(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
         """Return the pod's full status; in memory there is no need to read only `made`."""
         return await self.pod_status(known.pod)
 
-    def _pod(self, uid: str) -> RuntimePod:
+    def _runtime_pod(self, uid: str) -> RuntimePod:
         boxes = [self._boxes[i] for i in self._uids[uid]]
         records = [c for box in boxes for c in box.containers.values()]
         return runtime_pod(boxes[0].config.pod, [b.sandbox for b in boxes], records)
@@ -150,7 +150,7 @@ class HollowRuntime(HollowImages):
                 "Unknown", f"failed to reserve sandbox name {config.pod.name}"
             )
         sandbox_id = self._new_id()
-        ip = "" if config.namespaces.host_network else self._address()
+        ip = "" if config.namespaces.host_network else self._allocate_pod_ip()
         sandbox = Sandbox(
             sandbox_id,
             config.pod,
@@ -161,12 +161,12 @@ class HollowRuntime(HollowImages):
             runtime_handler=config.runtime_handler,
             root_id=config.namespaces.root_id,
         )
-        self._boxes[sandbox_id] = _Box(sandbox, config, ip)
+        self._boxes[sandbox_id] = _SimulatedSandbox(sandbox, config, ip)
         self._uids.setdefault(config.pod.uid, []).append(sandbox_id)
         self._homes[sandbox_id] = sandbox_id
         return sandbox_id
 
-    def _address(self) -> str:
+    def _allocate_pod_ip(self) -> str:
         first = int(self._network.network_address)
         size = self._network.num_addresses
         for offset in range(2, size - 1):
@@ -187,11 +187,11 @@ class HollowRuntime(HollowImages):
         if box is None:
             return
         for container_id in list(box.containers):
-            self._end(container_id, KILLED, "Error")
+            self._end_container(container_id, KILLED, "Error")
         if box.address:
             self._taken.discard(int(ipaddress.IPv4Address(box.address)))
             box.address = ""
-        self._not_ready(box)
+        self._mark_sandbox_not_ready(box)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         """Stop and forget the sandbox."""
@@ -218,7 +218,7 @@ class HollowRuntime(HollowImages):
         image = await self.image(config.image)
         if image is None:
             raise RuntimeRefusedError("NotFound", f"image {config.image} not found")
-        same = self._pod(box.config.pod.uid).attempts(config.name)
+        same = self._runtime_pod(box.config.pod.uid).attempts(config.name)
         if any(c.attempt == config.attempt for c in same):
             raise RuntimeRefusedError("Unknown", f"failed to reserve container name {config.name}")
         container_id = self._new_id()
@@ -242,7 +242,7 @@ class HollowRuntime(HollowImages):
         """Mark a simulated container as running, and schedule its exit if its settings have one."""
         if self._start_latency_s:
             await asyncio.sleep(self._start_latency_s)
-        box, record = self._find(container_id)
+        box, record = self._find_container(container_id)
         if record.state is not ContainerState.CREATED:
             raise RuntimeRefusedError(
                 "Unknown", f"container {container_id} is in {record.state} state"
@@ -250,11 +250,11 @@ class HollowRuntime(HollowImages):
         is_init = INIT_ANNOTATION in record.annotations
         own = box.settings.get(container_id, {})
         settings = {**box.config.annotations, **own}
-        life = life_of(own if is_init else settings, init=is_init)
-        cpus = None if is_init else load_of(settings)
+        life = simulated_exit(own if is_init else settings, init=is_init)
+        cpus = None if is_init else annotated_cpu_load(settings)
         if cpus is not None:
-            group = group_of(box.config)
-            box.loads[container_id] = self._load.start(group, cpus, self._clock.now())
+            group = load_group_key(box.config)
+            box.loads[container_id] = self._load.add_container(group, cpus, self._clock.now())
         box.containers[container_id] = replace(
             record, state=ContainerState.RUNNING, started_at=self._clock.now()
         )
@@ -263,10 +263,10 @@ class HollowRuntime(HollowImages):
             after_s, code, reason = life
             loop = asyncio.get_running_loop()
             self._timers[container_id] = loop.call_later(
-                after_s, self._end, container_id, code, reason
+                after_s, self._end_container, container_id, code, reason
             )
 
-    def _end(self, container_id: str, code: int, reason: str) -> None:
+    def _end_container(self, container_id: str, code: int, reason: str) -> None:
         timer = self._timers.pop(container_id, None)
         if timer is not None:
             timer.cancel()
@@ -276,7 +276,7 @@ class HollowRuntime(HollowImages):
             return
         box = self._boxes[home]
         if box.loads.pop(container_id, None) is not None:
-            self._load.end(group_of(box.config), self._clock.now())
+            self._load.remove_container(load_group_key(box.config), self._clock.now())
         box.containers[container_id] = replace(
             record,
             state=ContainerState.EXITED,
@@ -291,7 +291,7 @@ class HollowRuntime(HollowImages):
 
     def crash(self, container_id: str, code: int = 1) -> None:
         """Make a simulated container exit with `code` now; for tests."""
-        self._end(container_id, code, "Completed" if code == 0 else "Error")
+        self._end_container(container_id, code, "Completed" if code == 0 else "Error")
 
     def lose_sandbox(self, sandbox_id: str, *, containers: bool = True) -> None:
         """Simulate the death of a sandbox's shim, which also ends its containers.
@@ -300,26 +300,26 @@ class HollowRuntime(HollowImages):
         """
         box = self._boxes[sandbox_id]
         for container_id in list(box.containers) if containers else ():
-            self._end(container_id, 255, "Unknown")
-        self._not_ready(box)
+            self._end_container(container_id, 255, "Unknown")
+        self._mark_sandbox_not_ready(box)
 
     def lose_power(self) -> None:
         """End every sandbox and container, as a reboot does."""
         for sandbox_id in self._boxes:
             self.lose_sandbox(sandbox_id)
 
-    def _not_ready(self, box: _Box) -> None:
+    def _mark_sandbox_not_ready(self, box: _SimulatedSandbox) -> None:
         if box.sandbox.ready:
             box.sandbox = replace(box.sandbox, ready=False, ip="")
             self._publish(RuntimeEventKind.EXITED, box.sandbox.id)
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
         """End the container at once: it has no process that needs the grace period."""
-        self._end(container_id, KILLED, "Error")
+        self._end_container(container_id, KILLED, "Error")
 
     async def remove_container(self, container_id: str) -> None:
         """End and forget the container."""
-        self._end(container_id, KILLED, "Error")
+        self._end_container(container_id, KILLED, "Error")
         home = self._homes.pop(container_id, None)
         if home is not None:
             self._boxes[home].containers.pop(container_id, None)
@@ -328,18 +328,18 @@ class HollowRuntime(HollowImages):
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
         """Store the container's resources, from which `stats` is computed."""
-        box, _ = self._find(container_id)
+        box, _ = self._find_container(container_id)
         box.resources[container_id] = resources
 
     async def reopen_log(self, container_id: str) -> None:
         """Do nothing: there is no log file."""
-        self._find(container_id)
+        self._find_container(container_id)
 
     async def exec_sync(
         self, container_id: str, command: Sequence[str], timeout_s: float
     ) -> ExecResult:
         """Return exit code 0 without running `command`, if the container is running."""
-        _, record = self._find(container_id)
+        _, record = self._find_container(container_id)
         if record.state is not ContainerState.RUNNING:
             raise RuntimeRefusedError("Unknown", f"container {container_id} is not running")
         return ExecResult(0)
@@ -355,25 +355,25 @@ class HollowRuntime(HollowImages):
         tty: bool,
     ) -> str:
         """Raise `RuntimeRefusedError`: a hollow container cannot run commands."""
-        raise _no_processes()
+        raise _no_processes_error()
 
     async def attach_url(
         self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
     ) -> str:
         """Raise `RuntimeRefusedError`: a hollow container has no process to attach to."""
-        raise _no_processes()
+        raise _no_processes_error()
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
         """Raise `RuntimeRefusedError`: a hollow pod has no ports to forward to."""
-        raise _no_processes()
+        raise _no_processes_error()
 
     async def pod_address(self, sandbox: Sandbox) -> str:
         """Raise `RuntimeRefusedError`: a hollow pod's IP is not reachable."""
-        raise _no_processes()
+        raise _no_processes_error()
 
     async def network_namespace(self, sandbox_id: str) -> str:
         """Raise `RuntimeRefusedError`: a hollow pod has no network namespace."""
-        raise _no_processes()
+        raise _no_processes_error()
 
     async def image_directory(self) -> str:
         """Return "": hollow images are on no file system."""
@@ -387,15 +387,23 @@ class HollowRuntime(HollowImages):
         """
         now = self._clock.now()
         return [
-            made_up_stats(c, box.config.pod, box.resources[c.id], now, self._used_s(box, c.id, now))
+            simulated_stats(
+                c, box.config.pod, box.resources[c.id], now, self._cpu_seconds_used(box, c.id, now)
+            )
             for box in self._boxes.values()
             for c in box.containers.values()
             if c.state is ContainerState.RUNNING
         ]
 
-    def _used_s(self, box: _Box, container_id: str, now: float) -> float | None:
+    def _cpu_seconds_used(
+        self, box: _SimulatedSandbox, container_id: str, now: float
+    ) -> float | None:
         began = box.loads.get(container_id)
-        return None if began is None else self._load.used_s(group_of(box.config), began, now)
+        return (
+            None
+            if began is None
+            else self._load.cpu_seconds_used(load_group_key(box.config), began, now)
+        )
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
         """Yield RESYNC, then each later event."""
@@ -412,7 +420,7 @@ class HollowRuntime(HollowImages):
         for queue in self._subscribers:
             queue.put_nowait(RuntimeEvent(kind, subject))
 
-    def _find(self, container_id: str) -> tuple[_Box, ContainerRecord]:
+    def _find_container(self, container_id: str) -> tuple[_SimulatedSandbox, ContainerRecord]:
         home = self._homes.get(container_id)
         record = self._boxes[home].containers.get(container_id) if home is not None else None
         if home is None or record is None:
@@ -420,6 +428,6 @@ class HollowRuntime(HollowImages):
         return self._boxes[home], record
 
 
-def _no_processes() -> RuntimeRefusedError:
+def _no_processes_error() -> RuntimeRefusedError:
     remedy = "'wherry up --runtime cri' runs real containers"
     return RuntimeRefusedError("Unimplemented", f"hollow pods have no processes; {remedy}")

@@ -7,8 +7,8 @@ import orjson
 
 from wherry.agent.spec.volume_views import TokenProjection
 from wherry.agent.storage.csi.plugins import NodePlugin
-from wherry.agent.storage.csi.record import Record, access_modes, volume_context
-from wherry.agent.storage.interface import Request, VolumeUsage
+from wherry.agent.storage.csi.record import CSIVolumeRecord, access_modes, volume_context
+from wherry.agent.storage.interface import VolumeRequest, VolumeUsage
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import SECRET
 from wherry.api.objects.storage import (
@@ -24,7 +24,7 @@ _TOKENS: Final = "csi.storage.k8s.io/serviceAccount.tokens"
 
 
 @dataclass(frozen=True, slots=True)
-class Calls:
+class NodeServiceCalls:
     """The CSI Node service calls for one volume of one pod.
 
     Each raises `PluginError`, or an error of the API.
@@ -33,8 +33,8 @@ class Calls:
     api: Api
     tokens: TokenSource
     plugin: NodePlugin
-    request: Request
-    record: Record
+    request: VolumeRequest
+    record: CSIVolumeRecord
 
     async def stage(self) -> None:
         """Call the driver's NodeStageVolume, which makes the volume available to the node."""
@@ -44,10 +44,10 @@ class Calls:
             publish_context=self.record.publish_context,
             staging_target_path=self.record.staging,
             volume_capability=self._capability(),
-            secrets=await self._secrets(source.node_stage_secret_ref),
+            secrets=await self._read_secret(source.node_stage_secret_ref),
             volume_context=source.volume_attributes,
         )
-        async with self.plugin.service() as node:
+        async with self.plugin.connect_node_service() as node:
             await node.NodeStageVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def publish(self) -> None:
@@ -60,15 +60,15 @@ class Calls:
             target_path=record.target,
             volume_capability=self._capability(),
             readonly=source.read_only or self.request.read_only,
-            secrets=await self._secrets(source.node_publish_secret_ref),
+            secrets=await self._read_secret(source.node_publish_secret_ref),
             volume_context=volume_context(self.request, record),
         )
         if record.driver.token_requests:
             as_secret = record.driver.service_account_token_in_secrets
             (message.secrets if as_secret else message.volume_context)[
                 _TOKENS
-            ] = await self._tokens()
-        async with self.plugin.service() as node:
+            ] = await self._service_account_tokens()
+        async with self.plugin.connect_node_service() as node:
             await node.NodePublishVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def expand(self, size_bytes: int) -> None:
@@ -80,9 +80,9 @@ class Calls:
             capacity_range=pb.CapacityRange(required_bytes=size_bytes),
             staging_target_path=self.record.staging,
             volume_capability=self._capability(),
-            secrets=await self._secrets(source.node_expand_secret_ref),
+            secrets=await self._read_secret(source.node_expand_secret_ref),
         )
-        async with self.plugin.service() as node:
+        async with self.plugin.connect_node_service() as node:
             await node.NodeExpandVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def usage(self) -> VolumeUsage:
@@ -92,7 +92,7 @@ class Calls:
             volume_path=self.record.target,
             staging_target_path=self.record.staging,
         )
-        async with self.plugin.service() as node:
+        async with self.plugin.connect_node_service() as node:
             reply = await node.NodeGetVolumeStats(message, timeout=STATS_TIMEOUT_S)
         by_unit = {each.unit: each for each in reply.usage}
         size = by_unit.get(pb.VolumeUsage.BYTES, pb.VolumeUsage())
@@ -110,25 +110,25 @@ class Calls:
         request = self.request
         result = capability(
             access_modes(request),
-            block=request.block,
+            block=request.is_block,
             fs_type=self.record.source.fs_type,
             mount_options=request.mount_options,
             counts_writers=Can.SINGLE_NODE_MULTI_WRITER in self.plugin.can,
         )
         group = request.pod.spec.security_context.fs_group
-        if group is not None and not request.block and Can.VOLUME_MOUNT_GROUP in self.plugin.can:
+        if group is not None and not request.is_block and Can.VOLUME_MOUNT_GROUP in self.plugin.can:
             result.mount.volume_mount_group = str(group)
         return result
 
-    async def _secrets(self, ref: SecretReference | None) -> dict[str, str]:
+    async def _read_secret(self, ref: SecretReference | None) -> dict[str, str]:
         if ref is None:
             return {}
         return credentials(orjson.loads(await self.api.get(SECRET, ref.name, ref.namespace)))
 
-    async def _tokens(self) -> str:
+    async def _service_account_tokens(self) -> str:
         found = {}
         for each in self.record.driver.token_requests:
             life_s = each.expiration_seconds or TokenProjection().expiration_seconds
             wanted = TokenProjection(audience=each.audience, expiration_seconds=life_s)
-            found[each.audience] = await self.tokens.status(self.request.pod, wanted)
+            found[each.audience] = await self.tokens.token_request_status(self.request.pod, wanted)
         return orjson.dumps(found).decode()

@@ -24,15 +24,15 @@ from msgspec.structs import replace
 
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import Pod
-from wherry.agent.storage.csi.calls import Calls, Can
+from wherry.agent.storage.csi.calls import Can, NodeServiceCalls
 from wherry.agent.storage.csi.plugins import CSIPlugins
-from wherry.agent.storage.csi.record import Record, new_record, source_of, takes_group
-from wherry.agent.storage.expansion import Expansion
-from wherry.agent.storage.interface import Mounted, Request, VolumeUsage
+from wherry.agent.storage.csi.record import CSIVolumeRecord, allows_fs_group, csi_source, new_record
+from wherry.agent.storage.expansion import VolumeExpander
+from wherry.agent.storage.interface import MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import Locks, VolumeThreads
+from wherry.agent.storage.threads import NamedLocks, VolumeThreads
 from wherry.agent.storage.tokens import TokenSource
-from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount, remove_tree
+from wherry.agent.storage.tree import apply_fs_group, file_system_usage, is_mount, remove_tree
 from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError
 from wherry.api.kinds import VOLUME_ATTACHMENT
 from wherry.api.objects import Node
@@ -79,7 +79,7 @@ class CSIVolumes:
         kubelet_dir: Path,
         tokens: TokenSource,
         threads: VolumeThreads,
-        expansion: Expansion,
+        expansion: VolumeExpander,
         event: Callable[[Pod, str, str, str], None],
         reject: Callable[[str, Rejection], None],
     ) -> None:
@@ -92,10 +92,10 @@ class CSIVolumes:
         self._reject = reject
         self._expansion = expansion
         self._staged_dir = root / _STAGED
-        self._records = dict(_load(root, f"pods/*/volumes/{PLUGIN}/*"))
-        self._staged = dict(_load(root, f"{_STAGED}/*"))
-        self._mounted: dict[Path, Request] = {}
-        self._locks = Locks()
+        self._records = dict(_load_records(root, f"pods/*/volumes/{PLUGIN}/*"))
+        self._staged = dict(_load_records(root, f"{_STAGED}/*"))
+        self._mounted: dict[Path, VolumeRequest] = {}
+        self._locks = NamedLocks()
         self._wake = asyncio.Event()
         self.plugins = CSIPlugins(api, node, nodes, self._in_use)
 
@@ -103,43 +103,43 @@ class CSIVolumes:
         records = (*self._records.values(), *self._staged.values())
         return {record.source.unique_name for record in records if record.attached}
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Stage and publish the volume, unless it is mounted."""
-        source = source_of(request)
-        async with self._locks.of(source.unique_name):
+        source = csi_source(request)
+        async with self._locks.lock_for(source.unique_name):
             record = self._records.get(request.directory)
             if record is not None and record.source.unique_name != source.unique_name:
                 raise MountError("an inline volume of the pod has the name of a PersistentVolume")
             if record is None or not record.called:  # the CSIDriver may have come, or changed
-                record = await self._begin(request, source)
+                record = await self._create_record(request, source)
             target = Path(record.target)
             if not (record.published and await self._threads.call(target, is_mount, target)):
                 await self._mount(request, record)
             self._mounted[request.directory] = request
-        self._expansion.follow(
+        self._expansion.track_volume(
             request, partial(self._grow, request), partial(self._can_grow, source)
         )
         self._wake.set()
-        return Mounted(target, source.read_only, relabel=takes_group(request, record))
+        return MountedVolume(target, source.read_only, relabel=allows_fs_group(request, record))
 
-    async def _begin(self, request: Request, source: CSISource) -> Record:
+    async def _create_record(self, request: VolumeRequest, source: CSISource) -> CSIVolumeRecord:
         plugin = await self.plugins.get(source.driver)
-        spec = await self.plugins.spec_of(source.driver)
+        spec = await self.plugins.get_driver_spec(source.driver)
         stages = Can.STAGE_UNSTAGE_VOLUME in plugin.can
         return new_record(request, spec, self._kubelet_dir, stages=stages)
 
-    async def _mount(self, request: Request, record: Record) -> None:
+    async def _mount(self, request: VolumeRequest, record: CSIVolumeRecord) -> None:
         await self._save(request.directory, replace(record, published=False))
         if record.attached:
-            await self.plugins.report_use()
-            record = await self._attached(request.pod, record)
+            await self.plugins.report_volumes_in_use()
+            record = await self._wait_for_attachment(request.pod, record)
         before, record = (
             replace(record, published=False),
             replace(record, called=True, published=False),
         )
-        calls, target = await self._calls(request, record), Path(record.target)
+        calls, target = await self._node_service_calls(request, record), Path(record.target)
         await self._save(request.directory, record)
-        self.plugins.use_changed()
+        self.plugins.schedule_volumes_in_use()
         if record.staging:
             staging = Path(record.staging)
             await self._threads.call(staging, _make_directory, staging)
@@ -152,21 +152,23 @@ class CSIVolumes:
         await asyncio.to_thread(_make_directory, target.parent)
         await calls.publish()
         security = request.pod.spec.security_context
-        ours = takes_group(request, record) and Can.VOLUME_MOUNT_GROUP not in calls.plugin.can
+        ours = allows_fs_group(request, record) and Can.VOLUME_MOUNT_GROUP not in calls.plugin.can
         if ours and security.fs_group is not None:
             policy = security.fs_group_change_policy
-            await self._threads.call(target, give_to_group, target, security.fs_group, policy)
+            await self._threads.call(target, apply_fs_group, target, security.fs_group, policy)
         await self._save(request.directory, replace(record, published=True))
 
-    async def _calls(self, request: Request, record: Record) -> Calls:
+    async def _node_service_calls(
+        self, request: VolumeRequest, record: CSIVolumeRecord
+    ) -> NodeServiceCalls:
         plugin = await self.plugins.get(record.source.driver)
-        return Calls(self._api, self._tokens, plugin, request, record)
+        return NodeServiceCalls(self._api, self._tokens, plugin, request, record)
 
-    async def _save(self, directory: Path, record: Record) -> None:
+    async def _save(self, directory: Path, record: CSIVolumeRecord) -> None:
         self._records[directory] = record
-        await asyncio.to_thread(_write, directory, record)
+        await asyncio.to_thread(_write_record, directory, record)
 
-    async def _attached(self, pod: Pod, record: Record) -> Record:
+    async def _wait_for_attachment(self, pod: Pod, record: CSIVolumeRecord) -> CSIVolumeRecord:
         """Wait until the VolumeAttachment is attached; return `record` with its publish context.
 
         The wait also ends if the CSIDriver now has `attachRequired: false`. If the node can take no
@@ -177,7 +179,7 @@ class CSIVolumes:
         name = attachment_name(source, self._node)
         for pause_s in ATTACH_POLLS_S:
             if not record.called:
-                spec = await self.plugins.spec_of(source.driver)
+                spec = await self.plugins.get_driver_spec(source.driver)
                 record = replace(record, driver=spec, attached=spec.attach_required)
             if not record.attached:
                 return record
@@ -190,7 +192,7 @@ class CSIVolumes:
                 if (error := found.status.attach_error) is not None:
                     updates = record.driver.node_allocatable_update_period_seconds
                     if updates and error.error_code == RESOURCE_EXHAUSTED:
-                        await self.plugins.update_limit(source.driver)
+                        await self.plugins.update_volume_limit(source.driver)
                         why = f"Pod was rejected: Node has reached its volume attachment limit: {error.message}"
                         self._reject(
                             pod.metadata.uid, Rejection("VolumeAttachmentLimitExceeded", why)
@@ -217,28 +219,28 @@ class CSIVolumes:
                 )
             await self._threads.call(directory, remove_tree, directory)
             return
-        async with self._locks.of(record.source.unique_name):
+        async with self._locks.lock_for(record.source.unique_name):
             if record.called:
                 await self._unpublish(record)
             own = self._staged_dir / "-".join(Path(record.staging).parts[-3:-1])  # driver and hash
             if record.called and record.staging:
                 self._staged[own] = record
-                await asyncio.to_thread(_write, own, record)
+                await asyncio.to_thread(_write_record, own, record)
             await self._threads.call(directory, remove_tree, directory)
             self._records.pop(directory, None)
             if own in self._staged:
                 await self._unstage(own)
         self._wake.set()
-        self.plugins.use_changed()
+        self.plugins.schedule_volumes_in_use()
 
-    async def _unpublish(self, record: Record) -> None:
+    async def _unpublish(self, record: CSIVolumeRecord) -> None:
         plugin, handle = await self.plugins.get(record.source.driver), record.source.volume_handle
-        with _unknown_is_fine():
-            async with plugin.service() as node:
+        with _ignore_not_found():
+            async with plugin.connect_node_service() as node:
                 message = pb.NodeUnpublishVolumeRequest(volume_id=handle, target_path=record.target)
                 await node.NodeUnpublishVolume(message, timeout=CALL_TIMEOUT_S)
         target = Path(record.target)
-        await self._threads.call(target, _remove, target, parents=4)
+        await self._threads.call(target, _remove_mount_point, target, parents=4)
 
     async def _unstage(self, directory: Path) -> None:
         """Call NodeUnstageVolume if no pod uses the volume, and delete its record in `directory`.
@@ -254,10 +256,10 @@ class CSIVolumes:
             message = pb.NodeUnstageVolumeRequest(
                 volume_id=handle, staging_target_path=record.staging
             )
-            with _unknown_is_fine():
-                async with plugin.service() as node:
+            with _ignore_not_found():
+                async with plugin.connect_node_service() as node:
                     await node.NodeUnstageVolume(message, timeout=CALL_TIMEOUT_S)
-            await self._threads.call(staging, _remove, staging, parents=1)
+            await self._threads.call(staging, _remove_mount_point, staging, parents=1)
             await asyncio.to_thread(remove_tree, directory)
         except (WherryError, OSError) as error:
             log.warning(
@@ -265,29 +267,31 @@ class CSIVolumes:
             )
         else:
             del self._staged[directory]
-            self.plugins.use_changed()
+            self.plugins.schedule_volumes_in_use()
 
     def _can_grow(self, source: CSISource) -> bool:
         plugin = self.plugins.by_name().get(source.driver)
         return plugin is not None and Can.EXPAND_VOLUME in plugin.can
 
-    async def _grow(self, request: Request, size_bytes: int) -> bool:
-        async with self._locks.of(source_of(request).unique_name):
+    async def _grow(self, request: VolumeRequest, size_bytes: int) -> bool:
+        async with self._locks.lock_for(csi_source(request).unique_name):
             if request.directory not in self._mounted:
                 return False
-            await (await self._calls(request, self._records[request.directory])).expand(size_bytes)
+            await (
+                await self._node_service_calls(request, self._records[request.directory])
+            ).expand(size_bytes)
             return True
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
+    async def usage(self, request: VolumeRequest, path: Path) -> VolumeUsage | None:
         """Return the volume's usage from NodeGetVolumeStats; None if the driver offers none."""
         record = self._records.get(request.directory)
-        plugin = self.plugins.by_name().get(source_of(request).driver)
+        plugin = self.plugins.by_name().get(csi_source(request).driver)
         if record is None or plugin is None or Can.GET_VOLUME_STATS not in plugin.can:
             return None
         # On a dead share this fails at once, while each call to the driver waits for its timeout.
         with contextlib.suppress(OSError):
             await self._threads.call(path, file_system_usage, path)
-        return await (await self._calls(request, record)).usage()
+        return await (await self._node_service_calls(request, record)).usage()
 
     async def run(self) -> None:
         """Retry failed unstages and republish `requiresRepublish` volumes, until cancelled.
@@ -300,22 +304,22 @@ class CSIVolumes:
                     await self._wake.wait()
             self._wake.clear()
             for directory, record in list(self._staged.items()):
-                async with self._locks.of(record.source.unique_name):
+                async with self._locks.lock_for(record.source.unique_name):
                     if directory in self._staged and record.source.driver in self.plugins.by_name():
                         await self._unstage(directory)
             for request in list(self._mounted.values()):
-                async with self._locks.of(source_of(request).unique_name):
+                async with self._locks.lock_for(csi_source(request).unique_name):
                     if request.directory in self._mounted:
                         await self._republish(request, self._records[request.directory])
 
-    async def _republish(self, request: Request, record: Record) -> None:
+    async def _republish(self, request: VolumeRequest, record: CSIVolumeRecord) -> None:
         if (
             not record.driver.requires_republish
             or record.source.driver not in self.plugins.by_name()
         ):
             return
         try:
-            await (await self._calls(request, record)).publish()
+            await (await self._node_service_calls(request, record)).publish()
         except UnavailableError as error:
             log.debug("MountVolume.SetUp: %s", error)
         except WherryError as error:
@@ -324,7 +328,7 @@ class CSIVolumes:
 
 
 @contextlib.contextmanager
-def _unknown_is_fine() -> Iterator[None]:
+def _ignore_not_found() -> Iterator[None]:
     """Suppress a CSI driver's NotFound, so that a pod whose volume never existed can end."""
     try:
         yield
@@ -333,15 +337,15 @@ def _unknown_is_fine() -> Iterator[None]:
             raise
 
 
-def _write(directory: Path, record: Record) -> None:
+def _write_record(directory: Path, record: CSIVolumeRecord) -> None:
     _make_directory(directory)
     atomic_write(directory / _RECORD, msgspec.json.encode(record))
 
 
-def _load(root: Path, directories: str) -> Iterator[tuple[Path, Record]]:
+def _load_records(root: Path, directories: str) -> Iterator[tuple[Path, CSIVolumeRecord]]:
     for path in root.glob(f"{directories}/{_RECORD}"):
         try:
-            yield path.parent, msgspec.json.decode(path.read_bytes(), type=Record)
+            yield path.parent, msgspec.json.decode(path.read_bytes(), type=CSIVolumeRecord)
         except (OSError, msgspec.MsgspecError) as error:
             log.warning("%s cannot be read: %s", path, error)
 
@@ -351,7 +355,7 @@ def _make_directory(path: Path) -> None:
         path.mkdir(mode=0o750, parents=True)
 
 
-def _remove(path: Path, parents: int) -> None:
+def _remove_mount_point(path: Path, parents: int) -> None:
     """Remove a path that the driver has unmounted, and up to `parents` empty directories above it.
 
     Files in `path` are an error: if the driver's mount never reached the node, they are the pod's

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.agent.plugins.watcher import Plugin
+from wherry.agent.plugins.watcher import PluginInfo
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import CSI_DRIVER, CSI_NODE, NODE
 from wherry.api.objects import Node
@@ -39,12 +39,12 @@ NODE_IDS: Final = "csi.volume.kubernetes.io/nodeid"
 class NodePlugin:
     """A registered CSI driver; `can` holds its `NodeServiceCapability.RPC` values."""
 
-    plugin: Plugin
+    plugin: PluginInfo
     info: pb.NodeGetInfoResponse
     can: frozenset[int]
 
     @contextlib.asynccontextmanager
-    async def service(self) -> AsyncIterator["rpc.NodeAsyncStub"]:
+    async def connect_node_service(self) -> AsyncIterator["rpc.NodeAsyncStub"]:
         """Connect to the driver's Node service."""
         async with connect(self.plugin.endpoint) as channel:
             yield rpc.NodeStub(channel)
@@ -76,7 +76,7 @@ class CSIPlugins:
         self._outdated = asyncio.Event()
         nodes.add_listener(self._node_changed)
 
-    async def register(self, plugin: Plugin) -> None:
+    async def register(self, plugin: PluginInfo) -> None:
         """Register a CSI driver, after checking its version and reading its node info.
 
         Raise `PluginError` for an unsupported version, an empty node id or a topology conflict.
@@ -104,7 +104,7 @@ class CSIPlugins:
             self._arrived.notify_all()
         self._drivers_changed()
 
-    def deregister(self, plugin: Plugin) -> None:
+    def deregister(self, plugin: PluginInfo) -> None:
         """Forget a driver; its volumes stay mounted."""
         self._registered = [each for each in self._registered if each.plugin is not plugin]
         self._drivers_changed()
@@ -128,19 +128,19 @@ class CSIPlugins:
                 f"driver name {name} not found in the list of registered CSI drivers"
             ) from None
 
-    async def spec_of(self, name: str) -> CSIDriverSpec:
+    async def get_driver_spec(self, name: str) -> CSIDriverSpec:
         """Read a driver's CSIDriver; without one, return the defaults."""
         try:
             return msgspec.json.decode(await self._api.get(CSI_DRIVER, name), type=CSIDriver).spec
         except NotFoundError:
             return CSIDriverSpec()
 
-    async def update_limit(self, name: str) -> None:
+    async def update_volume_limit(self, name: str) -> None:
         """Refresh a CSI driver's `max_volumes_per_node` by NodeGetInfo; on failure it stays."""
         if (old := self.by_name().get(name)) is None:
             return
         try:
-            async with old.service() as node:
+            async with old.connect_node_service() as node:
                 reply = await node.NodeGetInfo(pb.Empty(), timeout=CALL_TIMEOUT_S)
         except PluginError as error:
             log.warning("the volume limit of CSI driver %s is not updated: %s", name, error)
@@ -149,7 +149,7 @@ class CSIPlugins:
             old.info.max_volumes_per_node = reply.max_volumes_per_node
             self._drivers_changed()
 
-    async def follow_limits(self) -> None:
+    async def poll_volume_limits(self) -> None:
         """Refresh CSI drivers' volume limits every `nodeAllocatableUpdatePeriodSeconds`."""
         waited_s: dict[str, float] = {}
         while True:
@@ -159,10 +159,12 @@ class CSIPlugins:
             waited_s = {name: waited_s.get(name, 0) + LEAST_UPDATE_S for name in self.by_name()}
             for name in waited_s:
                 with contextlib.suppress(UnavailableError, StatusError):
-                    period_s = (await self.spec_of(name)).node_allocatable_update_period_seconds
+                    period_s = (
+                        await self.get_driver_spec(name)
+                    ).node_allocatable_update_period_seconds
                     if period_s and waited_s[name] >= period_s:
                         waited_s[name] = 0
-                        await self.update_limit(name)
+                        await self.update_volume_limit(name)
 
     def _drivers_changed(self) -> None:
         self._drivers_outdated = True
@@ -173,11 +175,11 @@ class CSIPlugins:
             self._drivers_outdated = True
         self._outdated.set()
 
-    def use_changed(self) -> None:
+    def schedule_volumes_in_use(self) -> None:
         """Schedule an update of the Node's `status.volumesInUse`."""
         self._outdated.set()
 
-    async def report_use(self) -> None:
+    async def report_volumes_in_use(self) -> None:
         """Write the Node's `status.volumesInUse` now."""
         async with self._reporting:
             patch = {"status": {"volumesInUse": sorted(self._in_use()) or None}}
@@ -194,7 +196,7 @@ class CSIPlugins:
                 continue
             try:
                 if set(node.status.volumes_in_use) != set(self._in_use()):
-                    await self.report_use()
+                    await self.report_volumes_in_use()
                 if self._drivers_outdated:
                     self._drivers_outdated = False
                     await self._report_drivers(node)
@@ -214,20 +216,24 @@ class CSIPlugins:
             }
             meta = {"labels": labels, "annotations": {NODE_IDS: ids if infos else None}}
             await self._api.patch(NODE, self._node, orjson.dumps({"metadata": meta}))
-        wanted = [_entry(name, info) for name, info in infos.items()]
+        wanted = [_csi_node_driver_entry(name, info) for name, info in infos.items()]
         try:
             stored = orjson.loads(await self._api.get(CSI_NODE, self._node))
         except NotFoundError:
-            await self._api.create(CSI_NODE, _csi_node(node, wanted))
+            await self._api.create(CSI_NODE, _render_csi_node(node, wanted))
             return
         # An entry is immutable but for its limit: one that has changed is removed first.
         listed = (stored.get("spec") or {}).get("drivers") or []
-        kept = [entry for entry in listed if _identity(entry) in map(_identity, wanted)]
+        kept = [
+            entry
+            for entry in listed
+            if _without_allocatable(entry) in map(_without_allocatable, wanted)
+        ]
         for entries in (wanted,) if kept == listed else (kept, wanted):
-            await self._api.patch(CSI_NODE, self._node, _csi_node(node, entries))
+            await self._api.patch(CSI_NODE, self._node, _render_csi_node(node, entries))
 
 
-def _entry(name: str, info: pb.NodeGetInfoResponse) -> dict[str, Any]:
+def _csi_node_driver_entry(name: str, info: pb.NodeGetInfoResponse) -> dict[str, Any]:
     entry: dict[str, Any] = {"name": name, "nodeID": info.node_id}
     if info.accessible_topology.segments:
         entry["topologyKeys"] = sorted(info.accessible_topology.segments)
@@ -236,11 +242,11 @@ def _entry(name: str, info: pb.NodeGetInfoResponse) -> dict[str, Any]:
     return entry
 
 
-def _identity(entry: dict[str, Any]) -> dict[str, Any]:
+def _without_allocatable(entry: dict[str, Any]) -> dict[str, Any]:
     return {field: value for field, value in entry.items() if value and field != "allocatable"}
 
 
-def _csi_node(node: Node, drivers: list[dict[str, Any]]) -> bytes:
+def _render_csi_node(node: Node, drivers: list[dict[str, Any]]) -> bytes:
     name = node.metadata.name
     owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid}
     meta = {"name": name, "ownerReferences": [owner]}

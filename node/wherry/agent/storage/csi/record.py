@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 
 from wherry.agent.spec.volume_views import InlineCSISource
-from wherry.agent.storage.interface import Request
+from wherry.agent.storage.interface import VolumeRequest
 from wherry.agent.storage.projection import MountError
 from wherry.api.objects.csi import CSIDriverSpec
 from wherry.api.objects.storage import CSISource, SecretReference
 
 
-class Record(msgspec.Struct, frozen=True, rename="camel"):
+class CSIVolumeRecord(msgspec.Struct, frozen=True, rename="camel"):
     """The on-disk state of a pod's CSI volume.
 
     It is written before the first call to the driver, so that a later agent can undo every call.
@@ -41,7 +41,7 @@ class Record(msgspec.Struct, frozen=True, rename="camel"):
     published: bool = False
 
 
-def source_of(request: Request) -> CSISource:
+def csi_source(request: VolumeRequest) -> CSISource:
     """Return the CSI source of the volume; an inline volume gets a generated `volumeHandle`."""
     if request.persistent is not None:
         return request.persistent.spec.csi or CSISource()
@@ -58,13 +58,15 @@ def source_of(request: Request) -> CSISource:
     )
 
 
-def new_record(request: Request, driver: CSIDriverSpec, base: Path, *, stages: bool) -> Record:
+def new_record(
+    request: VolumeRequest, driver: CSIDriverSpec, base: Path, *, stages: bool
+) -> CSIVolumeRecord:
     """Return the record of a volume that is not mounted yet; `base` is `--kubelet-dir`.
 
     Raises:
         MountError: the CSIDriver does not allow this kind of volume.
     """
-    source, persistent = source_of(request), request.persistent is not None
+    source, persistent = csi_source(request), request.persistent is not None
     mode = "Persistent" if persistent else "Ephemeral"
     if mode not in (driver.volume_lifecycle_modes or ["Persistent"]):
         raise MountError(f'volume mode "{mode}" not supported by driver {source.driver}')
@@ -72,19 +74,19 @@ def new_record(request: Request, driver: CSIDriverSpec, base: Path, *, stages: b
     shared = base / "plugins/kubernetes.io/csi" / source.driver / _digest(source.volume_handle)
     staging = str(shared / "globalmount") if stages and persistent else ""
     attached = persistent and driver.attach_required
-    return Record(source, driver, str(target), staging, attached, called=False)
+    return CSIVolumeRecord(source, driver, str(target), staging, attached, called=False)
 
 
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def access_modes(request: Request) -> list[str]:
+def access_modes(request: VolumeRequest) -> list[str]:
     """Return the PersistentVolume's `accessModes`; ReadWriteOnce for an inline volume."""
     return request.persistent.spec.access_modes if request.persistent else ["ReadWriteOnce"]
 
 
-def volume_context(request: Request, record: Record) -> dict[str, str]:
+def volume_context(request: VolumeRequest, record: CSIVolumeRecord) -> dict[str, str]:
     """Return the CSI `volume_context`: `volumeAttributes`, plus pod info if `podInfoOnMount`."""
     pod = request.pod
     identity = {
@@ -97,10 +99,10 @@ def volume_context(request: Request, record: Record) -> dict[str, str]:
     return record.source.volume_attributes | (identity if record.driver.pod_info_on_mount else {})
 
 
-def takes_group(request: Request, record: Record) -> bool:
+def allows_fs_group(request: VolumeRequest, record: CSIVolumeRecord) -> bool:
     """Tell whether the driver's `fsGroupPolicy` lets the agent apply the pod's fsGroup."""
     policy = record.driver.fs_group_policy
-    if request.block or request.read_only or record.source.read_only or policy == "None":
+    if request.is_block or request.read_only or record.source.read_only or policy == "None":
         return False
     one_node = any(mode.startswith("ReadWriteOnce") for mode in access_modes(request))
     return policy == "File" or (one_node and record.source.fs_type != "")

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.agent.storage.interface import Request, VolumeUsage
+from wherry.agent.storage.interface import VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import is_mount, remove_tree
@@ -17,13 +17,15 @@ class BuiltInDriver:
 
     async def tear_down(self, directory: Path) -> None:
         """Unmount and remove the directory."""
-        await self._threads.call(directory, discard, directory, self._mounter)
+        await self._threads.call(directory, unmount_and_remove, directory, self._mounter)
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:  # noqa: ARG002
+    async def usage(self, request: VolumeRequest, path: Path) -> VolumeUsage | None:  # noqa: ARG002
         """Return None: by default a built-in volume reports no usage."""
         return None
 
-    async def _mount(self, request: Request, source: str, fs_type: str, *options: str) -> Path:
+    async def _mount(
+        self, request: VolumeRequest, source: str, fs_type: str, *options: str
+    ) -> Path:
         """Mount `source` on the volume's directory unless already mounted; return the directory.
 
         The PersistentVolume's `mountOptions` are added to `options`.
@@ -35,12 +37,12 @@ class BuiltInDriver:
         return path
 
 
-def discard(directory: Path, mounter: Mounter) -> None:
+def unmount_and_remove(directory: Path, mounter: Mounter) -> None:
     """Remove a directory of a pod; mounts in it are unmounted first, and keep their files."""
     mounter.unmount(directory)
     try:
         remove_tree(directory)
     except OSError:  # a container with Bidirectional propagation may leave mounts anywhere
-        for point in mounter.below(directory):
+        for point in mounter.mount_points_under(directory):
             mounter.unmount(point)
         remove_tree(directory)

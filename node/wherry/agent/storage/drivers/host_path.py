@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
-from wherry.agent.storage.interface import Mounted, Request
+from wherry.agent.storage.interface import MountedVolume, VolumeRequest
 from wherry.agent.storage.projection import MountError
 from wherry.api.objects.storage import HostPathSource
 
@@ -11,13 +11,13 @@ from wherry.api.objects.storage import HostPathSource
 class HostPathDriver(BuiltInDriver):
     """Sets up hostPath volumes, without changing their owner or SELinux label."""
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Return the hostPath, after checking or creating it as its `type` demands."""
         source = request.source.host_path or HostPathSource()
         path = Path(source.path)
         if source.type:
             await self._threads.call(path, _check_type, source)
-        return Mounted(path)
+        return MountedVolume(path)
 
 
 def _check_type(source: HostPathSource) -> None:

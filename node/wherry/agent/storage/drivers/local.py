@@ -10,12 +10,12 @@ from pathlib import Path
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
-from wherry.agent.storage.expansion import Expansion
-from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeUsage
+from wherry.agent.storage.expansion import VolumeExpander
+from wherry.agent.storage.interface import STATE, MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import Locks, VolumeThreads
-from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount
+from wherry.agent.storage.threads import NamedLocks, VolumeThreads
+from wherry.agent.storage.tree import apply_fs_group, file_system_usage, is_mount
 from wherry.api import local_path
 
 
@@ -27,44 +27,44 @@ class LocalDriver(BuiltInDriver):
         mounter: Mounter,
         threads: VolumeThreads,
         provisioned: LocalPathDirectories,
-        expansion: Expansion,
+        expansion: VolumeExpander,
         event: Callable[[Pod, str, str, str], None],
     ) -> None:
         super().__init__(mounter, threads)
         self._event = event
         self._expansion = expansion
         self._provisioned = provisioned
-        self._locks = Locks()
+        self._locks = NamedLocks()
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Set up a local PersistentVolume: format and mount it if needed, and apply `fsGroup`."""
         volume = request.persistent
         if volume is None or volume.spec.local is None:
             raise ValueError("only a PersistentVolume can be local")
         path = Path("/", volume.spec.local.path)
-        async with self._locks.of(str(path)):  # two pods must not both format a device
+        async with self._locks.lock_for(str(path)):  # two pods must not both format a device
             await self._threads.call(path, self._provisioned.make, volume)
             mode = (await self._threads.call(path, path.stat)).st_mode
-            if stat.S_ISBLK(mode) and request.block:
-                self._expansion.follow(request, _has_grown)
-                return Mounted(path)
+            if stat.S_ISBLK(mode) and request.is_block:
+                self._expansion.track_volume(request, _grow_nothing)
+                return MountedVolume(path)
             if stat.S_ISBLK(mode):
                 if not request.read_only:
                     await self._mounter.format(path, volume.spec.local.fs_type or "ext4")
                 device = path
                 path = await self._mount(request, str(device), volume.spec.local.fs_type or "auto")
-                self._expansion.follow(request, partial(self._grow, device, path))
-            elif request.block or not stat.S_ISDIR(mode):
-                wanted = "a block device" if request.block else "a directory or block device"
+                self._expansion.track_volume(request, partial(self._grow, device, path))
+            elif request.is_block or not stat.S_ISDIR(mode):
+                wanted = "a block device" if request.is_block else "a directory or block device"
                 raise MountError(f'path "{path}" is not {wanted}')
             else:
                 if request.mount_options:
                     path = await self._mount(request, str(path), "none", "bind")
                 if not local_path.owner(volume.metadata.annotations):
-                    self._expansion.follow(request, _has_grown)
-            if warning := await self._threads.call(path, _apply_group, request, path):
+                    self._expansion.track_volume(request, _grow_nothing)
+            if warning := await self._threads.call(path, _apply_fs_group, request, path):
                 self._event(request.pod, "Warning", "AlreadyMountedVolume", warning)
-        return Mounted(path, relabel=True)
+        return MountedVolume(path, relabel=True)
 
     async def _grow(self, device: Path, path: Path, size_bytes: int) -> bool:
         if not await self._threads.call(path, is_mount, path):
@@ -79,15 +79,15 @@ class LocalDriver(BuiltInDriver):
         self._expansion.forget(directory)
         await super().tear_down(directory)
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
+    async def usage(self, request: VolumeRequest, path: Path) -> VolumeUsage | None:
         """Return the usage of the file system that holds the volume; None for a raw device.
 
         The file system's size is the volume's only limit.
         """
-        return None if request.block else await self._threads.call(path, file_system_usage, path)
+        return None if request.is_block else await self._threads.call(path, file_system_usage, path)
 
 
-async def _has_grown(_size_bytes: int) -> bool:
+async def _grow_nothing(_size_bytes: int) -> bool:
     """Report success: a directory or raw device has no file system that the node could grow."""
     return True
 
@@ -100,7 +100,7 @@ def _size_bytes(device: Path) -> int:
         raise MountError(f"{device}: {error.strerror}") from error
 
 
-def _apply_group(request: Request, path: Path) -> str:
+def _apply_fs_group(request: VolumeRequest, path: Path) -> str:
     """Apply fsGroup unless a pod uses the volume already; return a warning if the groups differ.
 
     A restart of the agent or a second pod must not change the files under a running program:
@@ -113,7 +113,7 @@ def _apply_group(request: Request, path: Path) -> str:
     mark, warning = pod_dir / STATE / f"group-{'none' if group is None else group}" / name, ""
     if group is not None and not mark.exists():
         if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{name}")):
-            give_to_group(path, group, security.fs_group_change_policy)
+            apply_fs_group(path, group, security.fs_group_change_policy)
         elif (actual := path.stat().st_gid) != group:
             warning = (
                 f"The requested fsGroup is {group}, but the volume {name} has GID {actual}. "

@@ -11,7 +11,7 @@ import orjson
 
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.storage.tree import make_open_directory, remove_tree
+from wherry.agent.storage.tree import make_world_writable_dir, remove_tree
 from wherry.api import local_path
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME
@@ -35,7 +35,7 @@ class LocalPathDirectories:
         self._node = node
         self.root = root
 
-    def _path(self, volume: PersistentVolume) -> Path | None:
+    def _owned_volume_path(self, volume: PersistentVolume) -> Path | None:
         path, name = Path(local_path.path_of(volume)), volume.metadata.name
         ours = local_path.owner(volume.metadata.annotations) == self._node
         return (
@@ -44,16 +44,16 @@ class LocalPathDirectories:
 
     def make(self, volume: PersistentVolume) -> None:
         """Make the directory, if the volume is one of this node's local-path volumes."""
-        if (path := self._path(volume)) is not None:
+        if (path := self._owned_volume_path(volume)) is not None:
             self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-            make_open_directory(path, durable=True)
+            make_world_writable_dir(path, durable=True)
 
     def remove(self, volume: PersistentVolume) -> str:
         """Delete a released local-path volume's directory; return `DONE`, or why it was not.
 
         The text is the node's answer to the provisioner.
         """
-        path = self._path(volume)
+        path = self._owned_volume_path(volume)
         if path is None:
             return f"the volume is not one of those in {self.root}"
         if not volume.reclaimable:
@@ -96,7 +96,7 @@ class Reclaimer:
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         if new is not None and new.metadata.name in self._names:
-            for volume in sorted(_requested(new) - _requested(old)):
+            for volume in sorted(_requested_reclaims(new) - _requested_reclaims(old)):
                 self._queue.add(f"{new.metadata.name}/{volume}")
 
     async def run(self) -> None:
@@ -104,7 +104,7 @@ class Reclaimer:
         while True:
             key = await self._queue.get()
             try:
-                await self._answer(*key.split("/"))
+                await self._reclaim_and_report(*key.split("/"))
                 self._queue.forget(key)
             except (UnavailableError, StatusError, MountError) as error:
                 level = logging.DEBUG if self._queue.failures(key) else logging.WARNING
@@ -113,8 +113,8 @@ class Reclaimer:
             finally:
                 self._queue.done(key)
 
-    async def _answer(self, node: str, name: str) -> None:
-        if name not in _requested(self._nodes.get(node)):
+    async def _reclaim_and_report(self, node: str, name: str) -> None:
+        if name not in _requested_reclaims(self._nodes.get(node)):
             return
         answer = local_path.DONE
         if self._directories is not None:
@@ -126,6 +126,6 @@ class Reclaimer:
         await self._api.patch(NODE, node, orjson.dumps(patch))
 
 
-def _requested(node: Node | None) -> set[str]:
+def _requested_reclaims(node: Node | None) -> set[str]:
     states = local_path.reclaims(node.metadata.annotations) if node is not None else {}
     return {volume for volume, state in states.items() if state == local_path.REQUESTED}

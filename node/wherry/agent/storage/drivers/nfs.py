@@ -1,7 +1,7 @@
 """NFS volumes, of pods and of PersistentVolumes, mounted by the kernel's client."""
 
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
-from wherry.agent.storage.interface import Mounted, Request
+from wherry.agent.storage.interface import MountedVolume, VolumeRequest
 from wherry.api.objects.storage import NFSSource
 
 
@@ -11,11 +11,11 @@ class NFSDriver(BuiltInDriver):
     It reports no usage, because statfs hangs while the server is down.
     """
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Mount the NFS export on the pod's volume directory, unless it is mounted."""
         source = request.source.nfs or NFSSource()
         server = f"[{source.server.strip('[]')}]" if ":" in source.server else source.server
         read_only = source.read_only or request.read_only
         options = ("ro",) if read_only else ()
         path = await self._mount(request, f"{server}:{source.path}", "nfs", *options)
-        return Mounted(path, read_only)
+        return MountedVolume(path, read_only)

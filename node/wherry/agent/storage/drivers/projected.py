@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
-from wherry.agent.storage.interface import Mounted, Request, VolumeUsage
+from wherry.agent.storage.interface import MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import VolumeFile
 from wherry.agent.storage.threads import VolumeThreads
@@ -36,19 +36,19 @@ class ProjectedDriver(BuiltInDriver):
         super().__init__(mounter, threads)
         self._in_memory = in_memory
 
-    async def set_up(self, request: Request) -> Mounted:
+    async def set_up(self, request: VolumeRequest) -> MountedVolume:
         """Write `request.files` into the volume, unless None; containers mount it read-only."""
         if request.files is not None:
             await self._threads.call(request.directory, self._write, request, request.files)
-        return Mounted(request.directory, read_only=True, relabel=True)
+        return MountedVolume(request.directory, read_only=True, relabel=True)
 
-    def _write(self, request: Request, files: Sequence[VolumeFile]) -> None:
+    def _write(self, request: VolumeRequest, files: Sequence[VolumeFile]) -> None:
         if self._in_memory:
-            self._mounter.tmpfs(request.directory)
+            self._mounter.mount_tmpfs(request.directory)
         request.directory.mkdir(parents=True, exist_ok=True)
         _write_version(request.directory, files, request.pod.spec.security_context.fs_group)
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage:  # noqa: ARG002
+    async def usage(self, request: VolumeRequest, path: Path) -> VolumeUsage:  # noqa: ARG002
         """Return the bytes and inodes that the volume's files use."""
         return (
             file_system_usage(path)
@@ -57,7 +57,7 @@ class ProjectedDriver(BuiltInDriver):
         )
 
 
-def written(directory: Path) -> bool:
+def has_files(directory: Path) -> bool:
     """Tell whether a projected volume's files were written: `directory` has `..data`."""
     return (directory / _DATA).exists()
 
@@ -81,8 +81,8 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
     """Atomically replace a projected volume's content by `files`, by swapping `..data`."""
     wanted = {f.path: f for f in files}
     current = base / _DATA
-    if current.is_symlink() and _same(current, wanted, group):
-        _link(base, wanted)
+    if current.is_symlink() and _has_same_content(current, wanted, group):
+        _update_symlinks(base, wanted)
         return
     digest = hashlib.sha256()
     for path, file in sorted(wanted.items()):
@@ -94,7 +94,7 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
         target = version / path
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(file.data)
-        target.chmod(_mode(file, group))
+        target.chmod(_file_mode(file, group))
         if file.owner is not None:
             os.chown(target, file.owner, -1)
         if group is not None:
@@ -104,29 +104,29 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
     old = current.readlink() if current.is_symlink() else None
     fresh.symlink_to(version.name)
     fresh.replace(current)
-    _link(base, wanted)
+    _update_symlinks(base, wanted)
     if old is not None and old.name != version.name:
         shutil.rmtree(base / old, ignore_errors=True)
 
 
-def _mode(file: VolumeFile, group: int | None) -> int:
+def _file_mode(file: VolumeFile, group: int | None) -> int:
     return file.mode if group is None else file.mode | 0o440
 
 
-def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bool:
+def _has_same_content(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bool:
     version = current.resolve()
     if not version.is_dir():
         return False
     there = {str(p.relative_to(version)): p for p in version.rglob("*") if p.is_file()}
     return there.keys() == wanted.keys() and all(
         p.read_bytes() == wanted[name].data
-        and stat.S_IMODE(p.stat().st_mode) == _mode(wanted[name], group)
+        and stat.S_IMODE(p.stat().st_mode) == _file_mode(wanted[name], group)
         and (wanted[name].owner is None or wanted[name].owner == p.stat().st_uid)
         for name, p in there.items()
     )
 
 
-def _link(base: Path, wanted: dict[str, VolumeFile]) -> None:
+def _update_symlinks(base: Path, wanted: dict[str, VolumeFile]) -> None:
     """Give each top-level name in `wanted` a symlink through `..data`; remove stale links."""
     tops = {Path(path).parts[0] for path in wanted}
     for top in tops:
